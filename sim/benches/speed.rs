@@ -113,7 +113,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
         counters_from: 0,
         epochs_from: 0,
     };
-    Plan { scenario: "speed".to_owned(), shape, ops, faults, directives: Vec::new() }
+    Plan { ops, faults, ..Plan::new("speed", shape) }
 }
 
 /// Generates half gets and half puts of 8 bytes, spread over `clients` clients.

@@ -6,17 +6,28 @@ use bytes::Bytes;
 use quorate_core::types::config::{BootstrapConfig, Config};
 use quorate_core::types::id::ClusterId;
 use quorate_core::types::keyspace::Keyspace;
+use quorate_core::types::keyspace::Regional;
 use quorate_core::types::time::Duration;
 use quorate_traces::KeyspacePlan;
-use quorate_traces::internal::PlanSteps;
+use quorate_traces::Plan;
 use quorate_traces::{Cluster, Shape};
 use std::collections::BTreeMap;
 
 /// Returns the bootstrap configuration of the plan's cluster.
-pub(crate) fn bootstrap_config_of(seed: u64, cluster: &Cluster, steps: &PlanSteps) -> Result<BootstrapConfig, String> {
-    let layout = &Layout::of(cluster, steps);
+pub(crate) fn bootstrap_config_of(plan: &Plan) -> Result<BootstrapConfig, String> {
+    let levels = plan.frontend.as_ref().map_or_default(|frontend| &frontend.levels[..]);
+    bootstrap_config(plan.shape.seed, &plan.shape.cluster, &Layout::of(plan), levels)
+}
+
+/// `levels` has the default level of each keyspace that has one, by prefix.
+pub(crate) fn bootstrap_config(
+    seed: u64,
+    cluster: &Cluster,
+    layout: &Layout,
+    levels: &[(String, Regional)],
+) -> Result<BootstrapConfig, String> {
     // The simulator's own clients name the level in each request.
-    let level_of = |prefix: &str| Some(steps.frontend.as_ref()?.levels.iter().find(|(own, _)| own == prefix)?.1);
+    let level_of = |prefix: &str| Some(levels.iter().find(|(own, _)| own == prefix)?.1);
     let keyspaces =
         cluster.keyspaces.iter().map(|it| Keyspace { level: level_of(&it.prefix), ..keyspace_of(it, layout) });
     let members = (0..cluster.nodes).map(|index| layout.member(index)).collect();
@@ -47,7 +58,8 @@ pub(crate) fn replicas_by_region(replicas: &[u8], layout: &Layout) -> BTreeMap<S
 pub(crate) const MOVES_MAX: u16 = 4;
 
 /// Returns the node configuration for a plan's shape.
-pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, String> {
+pub(crate) fn config_of(plan: &Plan) -> Result<Config, String> {
+    let shape = &plan.shape;
     let Shape { timeouts: timeout, disk, counters_from, epochs_from, .. } = shape;
     let micros = Duration::from_micros;
     let config = Config {
@@ -69,7 +81,7 @@ pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, Stri
         election_timeout: micros(timeout.election),
         lease: micros(node_settings::shortest_lease(timeout)),
         voters_max: timeout.voters_max,
-        moves_max: if steps.realistic.is_some() { Config::default().moves_max } else { MOVES_MAX },
+        moves_max: if plan.realistic.is_some() { Config::default().moves_max } else { MOVES_MAX },
         probe_interval: micros(timeout.probe),
         local_health_max: Config::default().local_health_max,
         // Half of the WAL's record limit. The rest is left for the causal context, which lists the writers.

@@ -1,7 +1,7 @@
 //! Exemptions: the failures that an oracle excuses, and the situations that no run has.
 //!
 //! An oracle that tolerates a failure reports it all the same, with `Excusable::excused_by`. A sweep thus counts the
-//! runs in which the store really failed, and a plan with [`quorate_traces::WorkloadStep::Strict`] fails there. The world
+//! runs in which the store really failed, and a plan with [`quorate_traces::Plan::strict`] fails there. The world
 //! asks `Context::is_exempt` before it leaves out a fault or a check.
 //!
 //! A failing seed ends in a fix of the store, a more exact oracle, or a row in this table.

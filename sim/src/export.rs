@@ -8,13 +8,12 @@ use quorate_checker::{Clock, History};
 use quorate_core::types::id::Key;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the history of a run, and the names of the keys that it leaves out. Those have siblings, TTLs or
 /// transactions, which a history of registers cannot express.
 pub fn export_history(plan: &Plan, report: &Report) -> (History, Vec<String>) {
-    let special = ttl_and_transaction_ops(plan, &PlanSteps::decode(&plan.directives));
+    let special = ttl_and_transaction_ops(plan);
     let with_siblings = plan.ops.iter().filter(|op| {
         keyspace_of(&plan.shape.cluster.keyspaces, &op.key).is_some_and(|keyspace| keyspace.mode == Mode::Siblings)
     });

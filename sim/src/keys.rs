@@ -8,7 +8,6 @@ use quorate_core::types::keyspace::{Keyspace, Levels, Versions};
 use quorate_core::types::row::Row;
 use quorate_core::types::shared::Shared;
 use quorate_core::types::version::{Summary, Version};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
 use quorate_traces::{KeyspacePlan, Op, OpKind, Plan};
 use serde::{Deserialize, Serialize};
@@ -93,8 +92,8 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// Collects the keys that the operations of `plan` use.
-    pub(crate) fn from_plan(plan: &Plan, steps: &PlanSteps, bootstrap: &BootstrapConfig) -> Result<Self, String> {
-        collect_key_info(plan, steps, &ClusterState::bootstrapped(bootstrap.clone())).map(Self::from)
+    pub(crate) fn from_plan(plan: &Plan, bootstrap: &BootstrapConfig) -> Result<Self, String> {
+        collect_key_info(plan, &ClusterState::bootstrapped(bootstrap.clone())).map(Self::from)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -154,18 +153,18 @@ pub(crate) fn keyspace_of<'a>(keyspaces: &'a [KeyspacePlan], key: &Blob) -> Opti
 }
 
 /// Returns the operations whose effect is not that of a read, a write or a compare-and-set.
-pub(crate) fn ttl_and_transaction_ops<'a>(plan: &'a Plan, steps: &PlanSteps) -> Vec<&'a Op> {
-    let transactions: BTreeSet<u32> = steps.transactions.iter().map(|transaction| transaction.of).collect();
+pub(crate) fn ttl_and_transaction_ops<'a>(plan: &'a Plan) -> Vec<&'a Op> {
+    let transactions: BTreeSet<u32> = plan.transactions.iter().map(|transaction| transaction.of).collect();
     let is_special = |op: &&Op| op.lasts.is_some() || op.what == OpKind::Expire || transactions.contains(&op.op);
     plan.ops.iter().filter(is_special).collect()
 }
 
 /// Computes the information for each key of the plan, in key order.
-fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> Result<Vec<KeyInfo>, String> {
+fn collect_key_info(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyInfo>, String> {
     let mut keys: Vec<&Bytes> = plan.ops.iter().map(|op| &op.key.0).collect();
     keys.sort_unstable();
     keys.dedup();
-    let special = ttl_and_transaction_ops(plan, steps);
+    let special = ttl_and_transaction_ops(plan);
     let info = keys.into_iter().map(|bytes| {
         let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
         let info = KeyInfo::of(&key, cluster).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;

@@ -2,9 +2,10 @@
 
 use quorate_core::types::config::Member;
 use quorate_core::types::id::NodeId;
+use quorate_traces::Plan;
 
 use quorate_traces::Cluster;
-use quorate_traces::internal::{LayoutPlan, MemberPlan, PlanSteps};
+use quorate_traces::internal::{LayoutPlan, MemberPlan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -19,19 +20,24 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Checks that [`Self::of`] can be used for a plan.
-    pub(crate) fn check(cluster: &Cluster, steps: &PlanSteps) -> Result<(), String> {
-        let Some(LayoutPlan { regions, members, .. }) = &steps.layout else { return Ok(()) };
+    pub(crate) fn check(plan: &Plan) -> Result<(), String> {
+        let cluster = &plan.shape.cluster;
+        let Some(LayoutPlan { regions, members, .. }) = &plan.layout else { return Ok(()) };
         let rules = [
             (regions.len() == cluster.regions as usize, "layout.regions must have one name per region"),
             (members.len() >= cluster.machines() as usize, "layout.members must have an entry for each node"),
             (members.iter().all(|it| it.region < cluster.regions), "a member's region is not in layout.regions"),
-            (steps.operator.is_empty(), "a plan with a layout cannot have operator steps"),
+            (plan.operator.is_empty(), "a plan with a layout cannot have operator steps"),
         ];
         rules.iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, problem)| Err((*problem).to_owned()))
     }
 
-    pub(crate) fn of(cluster: &Cluster, steps: &PlanSteps) -> Self {
-        Self { plan: Arc::new(steps.layout.clone()), ..Self::in_turn(cluster.racks, cluster.regions) }
+    pub(crate) fn of(plan: &Plan) -> Self {
+        Self::new(&plan.shape.cluster, plan.layout.clone())
+    }
+
+    pub(crate) fn new(cluster: &Cluster, layout: Option<LayoutPlan>) -> Self {
+        Self { plan: Arc::new(layout), ..Self::in_turn(cluster.racks, cluster.regions) }
     }
 
     pub(crate) fn in_turn(racks: u32, regions: u32) -> Self {

@@ -17,8 +17,8 @@ use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::Record;
 use quorate_core::{Input, Node};
+use quorate_traces::Plan;
 use quorate_traces::internal::{FrontendEnd, FrontendInput, FrontendPlan};
-use quorate_traces::{Plan, WorkloadStep};
 use std::sync::Arc;
 
 /// A run in progress. Nodes are zero-based indexes, and times are in microseconds.
@@ -192,21 +192,15 @@ impl Recording {
 
     /// Returns the plan that replays the run.
     pub fn to_plan(&self) -> Plan {
-        let mut plan = Plan::clone(&self.plan);
-        plan.directives.retain(|directive| !matches!(directive.workload_step(), Some(WorkloadStep::Frontend(_))));
-        plan.directives.push(WorkloadStep::Frontend(FrontendPlan::clone(&self.frontend)).into());
-        plan.directives.extend(self.inputs.iter().map(|input| WorkloadStep::FrontendInput(input.clone()).into()));
-        plan
+        Plan {
+            frontend: Some(FrontendPlan::clone(&self.frontend)),
+            frontend_inputs: self.inputs.to_vec(),
+            ..Plan::clone(&self.plan)
+        }
     }
 }
 
 fn without_recording(plan: &Plan) -> Plan {
-    let directives = plan.directives.iter().filter_map(|directive| match directive.workload_step() {
-        Some(WorkloadStep::Frontend(frontend)) => {
-            Some(WorkloadStep::Frontend(FrontendPlan { end: None, ..frontend }).into())
-        }
-        Some(WorkloadStep::FrontendInput(_) | WorkloadStep::Application(_)) => None,
-        Some(_) | None => Some(directive.clone()),
-    });
-    Plan { directives: directives.collect(), ..plan.clone() }
+    let frontend = plan.frontend.clone().map(|frontend| FrontendPlan { end: None, ..frontend });
+    Plan { frontend, frontend_inputs: Vec::new(), application: Vec::new(), ..plan.clone() }
 }

@@ -4,14 +4,14 @@
 use crate::generate::realistic::deployment::Deployment;
 
 use crate::audit::has_undecided_history;
-use crate::bootstrap::bootstrap_config_of;
+use crate::bootstrap::bootstrap_config;
+use crate::layout::Layout;
 use crate::report::Report;
 use crate::run::{EVENTS_MAX, build_report, catch_panic};
 use crate::world::{Load, World};
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 use std::collections::BTreeMap;
 
 /// The observations of one run.
@@ -60,8 +60,8 @@ pub fn measure(plan: &Plan, times: &[u64]) -> Result<Measurement, String> {
 impl Deployment {
     /// Returns the cluster's initial state, which places the replicas.
     pub fn placement(&self) -> ClusterState {
-        let steps = PlanSteps { layout: Some(self.layout.clone()), ..PlanSteps::default() };
-        let bootstrap = bootstrap_config_of(0, &self.cluster, &steps);
+        let layout = Layout::new(&self.cluster, Some(self.layout.clone()));
+        let bootstrap = bootstrap_config(0, &self.cluster, &layout, &[]);
         ClusterState::bootstrapped(bootstrap.expect("renumbering keeps a configuration valid"))
     }
 }

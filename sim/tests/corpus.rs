@@ -27,7 +27,7 @@ fn every_committed_trace_gives_its_expected_result() {
         assert_eq!(report.verdict, trace.expect.verdict, "{}: {:?}", trace.name, report.first());
         let property = report.first().map(|violation| violation.property.name());
         assert_eq!(property, trace.expect.property.as_deref(), "{}", trace.name);
-        let about_messages = trace.plan.message_directives().count();
+        let about_messages = trace.plan.directives.len();
         assert!(report.directives_matched as usize == about_messages, "{}: stale directives", trace.name);
     }
     assert!(traces.iter().any(|committed| committed.trace.expect.verdict == VerdictWord::Violation));

@@ -2,7 +2,6 @@
 
 use quorate_sim::internal::{Exemption, ExemptionClass, exemption_counts};
 use quorate_sim::{GenerateOptions, VerdictWord, generate, run};
-use quorate_traces::WorkloadStep;
 use quorate_traces::corpus::load_all;
 use std::path::Path;
 
@@ -24,12 +23,12 @@ fn manual_lists_exactly_the_exemptions() {
 fn each_weakness_has_a_trace_that_passes_only_with_it() {
     let traces = load_all(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus"))).unwrap();
     for &weakness in Exemption::ALL.iter().filter(|it| it.class() == ExemptionClass::Weakness) {
-        let strict = WorkloadStep::Strict(weakness.name().to_owned()).into();
-        let found = traces.iter().map(|it| &it.trace.plan).find(|plan| plan.directives.contains(&strict));
+        let strict = weakness.name().to_owned();
+        let found = traces.iter().map(|it| &it.trace.plan).find(|plan| plan.strict.contains(&strict));
         let mut plan = found.unwrap_or_else(|| panic!("no trace turns off {}", weakness.name())).clone();
         assert_eq!(run(&plan).verdict, VerdictWord::Violation, "{} is fixed; remove its row", weakness.name());
 
-        plan.directives.retain(|directive| *directive != strict);
+        plan.strict.retain(|name| *name != strict);
         let report = run(&plan);
         assert_eq!(report.verdict, VerdictWord::Ok, "{:?}", report.first());
         assert!(exemption_counts(&report.audit).any(|count| count == (weakness, 1)));
@@ -40,7 +39,7 @@ fn each_weakness_has_a_trace_that_passes_only_with_it() {
 fn plan_cannot_turn_off_an_unknown_or_built_in_exemption() {
     for (name, message) in [("nonsense", "unknown exemption"), ("request-path", "cannot be turned off")] {
         let mut plan = generate(0, &GenerateOptions::default());
-        plan.directives.push(WorkloadStep::Strict(name.to_owned()).into());
+        plan.strict.push(name.to_owned());
         assert!(run(&plan).first().unwrap().words.contains(message));
     }
 }

@@ -54,7 +54,7 @@ fn operator_completes_every_kind_of_command() {
         let sets_levels = |step: &quorate_traces::OperatorStep| {
             matches!(step.action, quorate_traces::OperatorAction::Levels(_, 1..=5, _))
         };
-        if seed >= 150 && !plan.operator_steps().iter().any(sets_levels) {
+        if seed >= 150 && !plan.operator.iter().any(sets_levels) {
             continue;
         }
         let report = run(&plan);

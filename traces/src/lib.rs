@@ -12,7 +12,7 @@
 //! | environments | `environment` | the failure domains of a real cluster, and the delays of an experiment |
 //! | front ends | `frontend` | the recorded inputs and the connection faults of a run through the request path |
 //! | applications | `application` | the calls and the task faults of an application test |
-//! | plan steps | `step_encoding` | how a plan stores operator and workload steps among its directives |
+//! | plan steps | `steps` | the steps of a plan as a list, which files store and the shrinker removes from |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
 //! | node traces | `node`, `node_log` | recording and replay; the steps of a trace from any build, as untyped JSON |
@@ -36,7 +36,7 @@ mod node_log;
 mod op;
 mod operator;
 mod plan;
-mod step_encoding;
+mod steps;
 mod trace;
 mod trigger;
 pub mod words;
@@ -54,9 +54,10 @@ pub use plan::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
     Shape, Timeouts,
 };
+pub use steps::PlanStep;
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 pub use trigger::{Transition, TriggerPlan, TriggeredFault};
-pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadStep};
+pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan};
 
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
@@ -69,7 +70,6 @@ pub mod internal {
         ConnectionFault, ConnectionFaultKind, Connections, FrontendEnd, FrontendInput, FrontendPlan,
     };
     pub use crate::json::Json;
-    pub use crate::step_encoding::PlanSteps;
     pub use crate::workload::{OutageKind, OutagePlan, RealisticPlan};
 }
 

@@ -21,11 +21,10 @@
 //!
 //! Digests are compared only by a binary built from the same sources (`core`). Verdicts are always compared.
 
-use crate::directive::Directive;
 use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
 use crate::op::Op;
-use crate::operator::OperatorStep;
 use crate::plan::{Plan, Shape};
+use crate::steps::{PlanStep, StepLine};
 use crate::workload::WorkloadStep;
 use crate::{FaultRecord, names};
 use serde::{Deserialize, Serialize};
@@ -34,7 +33,7 @@ use std::path::Path;
 
 /// The version of the file format.
 const VERSION: u32 = 1;
-/// Maximum number of operations, faults or directives in one trace, for each kind.
+/// Maximum number of operations, faults or steps in one trace, for each kind.
 const RECORDS_MAX: usize = 1 << 20;
 
 /// The field that holds the checksum of the plan.
@@ -163,13 +162,7 @@ impl PlanTrace {
         push_line(&mut text, &Cfg { cfg: plan.shape.clone() });
         plan.ops.iter().for_each(|op| push_line(&mut text, op));
         plan.faults.iter().for_each(|fault| push_line(&mut text, fault));
-        for directive in &plan.directives {
-            match (directive.operator_step(), directive.workload_step()) {
-                (Some(step), _) => push_line(&mut text, &step),
-                (None, Some(step)) => push_line(&mut text, &step),
-                (None, None) => push_line(&mut text, directive),
-            }
-        }
+        plan.steps().iter().for_each(|step| push_line(&mut text, step));
         checkpoints.iter().for_each(|checkpoint| push_line(&mut text, checkpoint));
         if let Some(end) = end {
             push_line(&mut text, end);
@@ -197,17 +190,24 @@ impl PlanTrace {
         }
         let Cfg { cfg: shape } = second.parse()?;
         check_shape(&second, &shape)?;
-        let plan = Plan { scenario: header.scenario, shape, ops: vec![], faults: vec![], directives: vec![] };
+        let plan = Plan::new(header.scenario, shape);
         let Header { name, core, expect, origin, .. } = header;
         let mut trace = Self { name, core, expect, origin, plan, checkpoints: Vec::new(), end: None };
         let mut op_numbers = BTreeSet::new();
+        let mut steps = Vec::new();
         for line in lines {
-            trace.add(&line?, &mut op_numbers)?;
+            trace.add(&line?, &mut op_numbers, &mut steps)?;
         }
+        trace.plan.add_steps(steps);
         Ok(trace)
     }
 
-    fn add(&mut self, line: &Line<'_>, op_numbers: &mut BTreeSet<u32>) -> Result<(), LineError> {
+    fn add(
+        &mut self,
+        line: &Line<'_>,
+        op_numbers: &mut BTreeSet<u32>,
+        steps: &mut Vec<PlanStep>,
+    ) -> Result<(), LineError> {
         if self.end.is_some() {
             return Err(line.error("unexpected line after the end line"));
         }
@@ -228,33 +228,11 @@ impl PlanTrace {
             }
             check_record_limit(line, plan.faults.len())?;
             plan.faults.push(fault);
-        } else if has("m") {
-            let directive: Directive = line.parse()?;
-            check_record_limit(line, plan.directives.len())?;
-            plan.directives.push(directive);
-        } else if has("operator") {
-            let step: OperatorStep = line.parse()?;
-            step.action.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
-            check_record_limit(line, plan.directives.len())?;
-            plan.directives.push(step.into());
-        } else if WorkloadStep::FIELDS.into_iter().any(has) {
-            let step: WorkloadStep = line.parse()?;
-            let cluster = &plan.shape.cluster;
-            match &step {
-                WorkloadStep::Scan(scan) => {
-                    scan.check(cluster.machines(), cluster.partitions).map_err(|problem| line.error(problem))?;
-                }
-                WorkloadStep::FrontendInput(input) => check_node(line, plan, input.n.0)?,
-                WorkloadStep::Application(event) => {
-                    event.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
-                }
-                WorkloadStep::Frontend(frontend) if frontend.end.is_none() => {
-                    return Err(line.error("frontend.end is missing"));
-                }
-                _ => {}
-            }
-            check_record_limit(line, plan.directives.len())?;
-            plan.directives.push(step.into());
+        } else if let Some(step) = parse_step(line) {
+            let step = step?;
+            check_step(line, plan, &step)?;
+            check_record_limit(line, steps.len())?;
+            steps.push(step);
         } else if has("step") {
             check_record_limit(line, self.checkpoints.len())?;
             self.checkpoints.push(line.parse()?);
@@ -279,13 +257,20 @@ impl PlanTrace {
     /// digests then belong to another run.
     pub fn is_plan_changed(&self, text: &str) -> bool {
         let saved = lines(text).flatten().find_map(|mut line| line.fields.remove(CHECKSUM_FIELD));
-        saved.is_some_and(|saved| saved != self.plan_checksum())
+        // The checksum covers the steps in the order of the file, which a plan does not keep.
+        let steps = || lines(text).flatten().filter_map(|line| parse_step(&line)?.ok()).collect::<Vec<_>>();
+        saved.is_some_and(|saved| saved != self.plan_checksum(&steps()))
     }
 
     /// Returns the FNV-1a hash of the plan's lines in canonical form, so that formatting does not affect it.
-    fn plan_checksum(&self) -> String {
-        let text = Self { checkpoints: Vec::new(), end: None, ..self.clone() }.write();
-        let bytes = text.lines().skip(1).flat_map(str::bytes);
+    fn plan_checksum(&self, steps: &[PlanStep]) -> String {
+        let mut text = String::new();
+        push_line(&mut text, &Cfg { cfg: self.plan.shape.clone() });
+        self.plan.ops.iter().for_each(|op| push_line(&mut text, op));
+        self.plan.faults.iter().for_each(|fault| push_line(&mut text, fault));
+        steps.iter().for_each(|step| push_line(&mut text, step));
+
+        let bytes = text.lines().flat_map(str::bytes);
         let hash =
             bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
         format!("{hash:016x}")
@@ -307,13 +292,45 @@ impl PlanTrace {
     pub fn write_with_checksum(&self) -> String {
         let mut text = Self { end: None, ..self.clone() }.write();
         if self.end.is_some() || !self.checkpoints.is_empty() {
-            push_line(&mut text, &serde_json::json!({CHECKSUM_FIELD: self.plan_checksum()}));
+            push_line(&mut text, &serde_json::json!({CHECKSUM_FIELD: self.plan_checksum(&self.plan.steps())}));
         }
         if let Some(end) = &self.end {
             push_line(&mut text, end);
         }
         text
     }
+}
+
+/// Parses a line, if it is that of a step.
+fn parse_step(line: &Line<'_>) -> Option<Result<PlanStep, LineError>> {
+    let has = |field: &str| line.fields.contains_key(field);
+    let step = if has("m") {
+        line.parse().map(StepLine::Directive)
+    } else if has("operator") {
+        line.parse().map(StepLine::Operator)
+    } else if WorkloadStep::FIELDS.into_iter().any(has) {
+        line.parse().map(StepLine::Workload)
+    } else {
+        return None;
+    };
+    Some(step.map(PlanStep))
+}
+
+fn check_step(line: &Line<'_>, plan: &Plan, step: &PlanStep) -> Result<(), LineError> {
+    let cluster = &plan.shape.cluster;
+    let nodes = match &step.0 {
+        StepLine::Operator(step) => step.action.nodes(),
+        StepLine::Workload(WorkloadStep::FrontendInput(input)) => vec![input.n],
+        StepLine::Workload(WorkloadStep::Application(event)) => event.nodes().into_iter().collect(),
+        StepLine::Workload(WorkloadStep::Scan(scan)) => {
+            return scan.check(cluster.machines(), cluster.partitions).map_err(|problem| line.error(problem));
+        }
+        StepLine::Workload(WorkloadStep::Frontend(frontend)) if frontend.end.is_none() => {
+            return Err(line.error("frontend.end is missing"));
+        }
+        StepLine::Workload(_) | StepLine::Directive(_) => Vec::new(),
+    };
+    nodes.into_iter().try_for_each(|node| check_node(line, plan, node.0))
 }
 
 fn error_after_line(line: usize, problem: &str) -> LineError {

@@ -1,4 +1,4 @@
-//! Workload steps: the client requests of cluster version 2, their finalization, slow reads, GC and triggers.
+//! Workload steps: scans, transactions and outages, and the lines in which a trace stores them and a plan's settings.
 
 use crate::application::{ApplicationEvent, TaskFault};
 use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan};
@@ -10,145 +10,71 @@ use crate::trigger::TriggerPlan;
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A part of a workload that an [`crate::Op`] cannot express.
+/// The line of a trace that sets a field of [`Plan`], or adds an element to it. The fields have the documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
-pub enum WorkloadStep {
-    /// The cluster finalizes version 2 after bootstrap, as a new cluster does. Without this step or an operator, it
-    /// stays at version 1.
+pub(crate) enum WorkloadStep {
     Finalize {
-        /// The earliest time. Attempts end when the faults heal.
         at: u64,
     },
-    /// A client lists keys, page by page.
     Scan(ScanPlan),
-    /// A `swap` operation sends a transaction instead of a compare-and-set.
     Transaction(TransactionPlan),
-    /// The data exceeds the nodes' caches: scans and most point reads take this long, and complete in any order. Without
-    /// this step they complete at once.
     SlowReads(Latency),
-    /// The nodes collect tombstones, once the cluster has version 2.
     Gc {
-        /// The age in microseconds from which a tombstone is collected.
         delay: u64,
     },
-    /// Operations and a fault that start at a transition of the cluster.
     Trigger(TriggerPlan),
-    /// Some writes send the request ID of a different write, or a client ID that no node has issued.
     WrongIds {
-        /// The writes with an ID whose number is a multiple of this do so.
         every: u32,
     },
-    /// Until the faults heal, some reads and scans fail with a transient error, as when file descriptors run out.
     ReadErrors {
-        /// The share of reads and scans that fail.
         per_million: u32,
     },
-    /// The machines run a build that supports cluster version 3. Without this step they support version 2.
     Version3 {
-        /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
         at: u64,
     },
-    /// The machines run a build that supports cluster version 4.
     Version4 {
-        /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
         at: u64,
     },
-    /// Some reads of sibling keys see only the newest value, as a Redis `GET` does, and get a context for that value.
     NewestReads {
-        /// The reads whose number is a multiple of this do so.
         every: u32,
     },
-    /// The machines are connected like real ones, and must be as available as the manual says.
-    #[doc(hidden)]
     Realistic(RealisticPlan),
-    /// The machines have these failure domains.
-    #[doc(hidden)]
     Layout(LayoutPlan),
-    /// The run is measured. Its linearizable keys are checked once at the end, because they have many operations.
-    #[doc(hidden)]
     Experiment(ExperimentPlan),
-    /// The simulator does without the exemption of this name.
-    #[doc(hidden)]
     Strict(String),
-    /// A reset, and the end of a process, close connections, which the peers notice at once. Without this step both are
-    /// silent, like a lost machine.
-    #[doc(hidden)]
     ClosingSockets {},
-    /// Until the faults heal, a realistic connection drops a message that finds this many bytes in its send queue.
-    #[doc(hidden)]
     SendQueue {
-        /// The limit.
         bytes: u64,
     },
-    /// The nodes have this `cluster.chain_members_min`. Without this step it is 1.
-    #[doc(hidden)]
     ChainMembersMin(u8),
-    /// At the end of the run a member fails for good, and the others must serve as the status and `can-stop` claim.
-    #[doc(hidden)]
     Outage(OutagePlan),
-    /// The nodes have this `cluster.down_after`, in microseconds. It takes the place of that of a [`RealisticPlan`].
-    #[doc(hidden)]
     DownAfter(u64),
-    /// A disk that a fault slows down by this many microseconds or more completes nothing until that fault ends.
-    #[doc(hidden)]
     DisksHangFrom(u64),
-    /// The requests come from the server's front end, and its clients judge the run in place of the oracles.
-    #[doc(hidden)]
     Frontend(FrontendPlan),
-    /// An input of such a run.
-    #[doc(hidden)]
     FrontendInput(FrontendInput),
-    /// A fault of such a run. Only its clients meet it.
-    #[doc(hidden)]
     ConnectionFault(ConnectionFault),
-    /// Until the faults heal, stored values become unreadable, while the metadata of their records stays intact.
-    #[doc(hidden)]
     ValueDamage {
-        /// The share of a node's syncs after which one of its values is damaged.
         per_million: u32,
     },
-    /// A chain partition tracks only this many clients, and each operation has a client id of its own.
-    #[doc(hidden)]
     ChainClientsMax(u16),
-    /// One node of a run with a front end has another `storage.max_value`, as during a rolling change.
-    #[doc(hidden)]
     ValueLimit {
-        /// The node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Its limit.
         bytes: u32,
     },
-    /// One of the nodes' fixed limits on a size or a count is lower than in a server.
-    #[doc(hidden)]
     Limit {
-        /// Its name.
         name: String,
-        /// Its value.
         value: u32,
     },
-    /// In a run with a front end, the oracles that need no operations check the nodes.
-    #[doc(hidden)]
     NodeOracles {},
-    /// A fault of an application test. Only its tasks meet it.
-    #[doc(hidden)]
     TaskFault(TaskFault),
-    /// A record of the application's side of such a test.
-    #[doc(hidden)]
     Application(ApplicationEvent),
-    /// One node has another `cluster.chain_members_min` than the rest.
-    #[doc(hidden)]
     OwnChainMembersMin {
-        /// The node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// Its setting.
         members: u8,
     },
-    /// The files of the initial members name no replica count, so the cluster raises it as it grows. Needs an operator.
-    #[doc(hidden)]
     DefaultCounts {},
 }
 
@@ -347,7 +273,7 @@ impl WorkloadStep {
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
-    pub fn time(&self, plan: &Plan) -> Option<u64> {
+    pub(crate) fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Version3 { at } | Self::Version4 { at } => Some(*at),
             Self::Scan(ScanPlan { at, .. }) => Some(*at),

@@ -1,6 +1,8 @@
 //! Tests that malformed traces are rejected with an error that names the line and the problem.
 
-use quorate_traces::{NodeTrace, PlanTrace};
+use quorate_traces::corpus::load_all;
+use quorate_traces::{NodeTrace, Plan, PlanTrace};
+use std::path::Path;
 
 const HEADER: &str =
     r#"{"quorate_trace":1,"name":"t","scenario":"default","expect":{"verdict":"ok"},"origin":{"seed":"0x7"}}"#;
@@ -62,7 +64,7 @@ fn operator_steps_round_trip_and_are_validated() {
         [r#"{"at":7,"operator":{"remove-lost":"n3"},"within":9}"#, r#"{"at":8,"operator":{"levels":["a#/",1,3]}}"#];
     let text = file(&[HEADER, CFG, steps[0], steps[1]]);
     let trace = PlanTrace::read(&text).expect("the trace is valid");
-    assert_eq!((trace.plan.operator_steps().len(), trace.write().trim_end()), (2, &*text));
+    assert_eq!((trace.plan.operator.len(), trace.write().trim_end()), (2, &*text));
     for invalid in [r#"{"at":7,"operator":{"remove":"n4"}}"#, r#"{"at":7,"operator":"reboot"}"#] {
         let error = PlanTrace::read(&file(&[HEADER, CFG, invalid])).expect_err("the step is invalid");
         assert!(error.to_string().starts_with("line 3: "), "{error}");
@@ -74,13 +76,62 @@ fn workload_steps_round_trip_and_are_validated() {
     let finalize = r#"{"finalize":{"at":0}}"#;
     let scan = r#"{"scan":{"at":7,"via":["n3","n1"],"limit":2,"values":true,"level":"all","partition":15}}"#;
     let transaction = r#"{"transaction":{"of":1,"steps":[{"set":["absent","a#",{"for":5}]},"persist"],"watch":true}}"#;
-    let text = file(&[HEADER, CFG, finalize, scan, transaction]);
+    let text = file(&[HEADER, CFG, scan, transaction, finalize]);
     let trace = PlanTrace::read(&text).expect("the trace is valid");
-    assert_eq!((trace.plan.workload_steps().count(), trace.write().trim_end()), (3, &*text));
-    assert_eq!((trace.plan.operator_steps().len(), trace.plan.message_directives().count()), (0, 0));
+    assert_eq!((trace.plan.steps().len(), trace.write().trim_end()), (3, &*text));
+    assert_eq!((trace.plan.operator.len(), trace.plan.directives.len()), (0, 0));
     for (from, to) in [("n3", "n4"), (r#""n3","n1""#, ""), (r#""limit":2"#, r#""limit":0"#), ("15", "16")] {
         let error = PlanTrace::read(&file(&[HEADER, CFG, &scan.replace(from, to)])).expect_err("the scan is invalid");
         assert!(error.to_string().starts_with("line 3: scan."), "{error}");
+    }
+}
+
+/// Steps in another order than [`PlanTrace::write`] gives them. The second `gc` has no effect.
+const STEPS: [&str; 6] = [
+    r#"{"m":"n1>n2/Store#1","act":"drop"}"#,
+    r#"{"gc":{"delay":7}}"#,
+    r#"{"at":9,"operator":"resume"}"#,
+    r#"{"closing-sockets":{}}"#,
+    r#"{"gc":{"delay":8}}"#,
+    r#"{"at":2,"operator":"pause"}"#,
+];
+
+#[test]
+fn steps_fill_their_fields_and_first_setting_applies() {
+    let plan = PlanTrace::read(&file(&[&[HEADER, CFG], &STEPS[..]].concat())).unwrap().plan;
+    assert_eq!((plan.gc_delay, plan.has_closing_sockets, plan.directives.len()), (Some(7), true, 1));
+    assert_eq!(plan.operator.iter().map(|step| step.at).collect::<Vec<_>>(), [2, 9]);
+    assert_eq!(serde_json::from_str::<Plan>(&serde_json::to_string(&plan).unwrap()).unwrap(), plan);
+}
+
+#[test]
+fn each_step_can_be_removed_alone() {
+    let plan = PlanTrace::read(&file(&[&[HEADER, CFG], &STEPS[..]].concat())).unwrap().plan;
+    assert_eq!(plan.steps().len(), 5);
+    for at in 0..5 {
+        let mut smaller = plan.clone();
+        smaller.remove_steps(at..at + 1);
+
+        let mut expected = plan.steps();
+        expected.remove(at);
+        assert_eq!(smaller.steps(), expected);
+    }
+}
+
+#[test]
+fn stored_checksums_hold_in_any_order_of_steps_until_a_step_is_edited() {
+    let corpus = load_all(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/corpus"))).unwrap();
+    let texts = corpus.iter().map(|it| (&it.trace, std::fs::read_to_string(&it.file).unwrap()));
+    let saved: Vec<_> = texts.filter(|(_, text)| text.contains("x-plan")).collect();
+    let reordered = |(trace, text): &(&PlanTrace, String)| *text != trace.write_with_checksum();
+    assert!(saved.iter().any(reordered));
+
+    for (trace, text) in saved {
+        assert!(!trace.is_plan_changed(&text), "{}", trace.name);
+        assert!(!trace.is_plan_changed(&trace.write_with_checksum()), "{}", trace.name);
+
+        let edited = text.replace("{\"x-plan\"", "{\"gc\":{\"delay\":1}}\n{\"x-plan\"");
+        assert!(PlanTrace::read(&edited).unwrap().is_plan_changed(&edited), "{}", trace.name);
     }
 }
 

@@ -26,7 +26,8 @@ const SNAPSHOT_STATE: u8 = 6;
 const SNAPSHOT_STATE_OF_FORMAT_1: u8 = 7;
 const SWEEP_REPORT: u8 = 8;
 
-const MAGIC: &[u8] = b"QSNAP\0\0\x02";
+const MAGIC: &[u8] = b"QSNAP\0\0\x03";
+const MAGIC_OF_FORMAT_2: &[u8] = b"QSNAP\0\0\x02";
 const MAGIC_OF_FORMAT_1: &[u8] = b"QSNAP\0\0\x01";
 const BUILD: &str = "fuzz";
 
@@ -82,7 +83,11 @@ fn decode(data: &[u8]) {
         }
         NODE_STEPS => read_node_trace(&format!("{}{}", *FIRST_LINE, text())),
         SNAPSHOT => load_header(data),
-        SNAPSHOT_HEADER => load_header(&snapshot(data, &[])),
+        SNAPSHOT_HEADER => {
+            let bytes = snapshot(data, &[]);
+            load_header(&bytes);
+            load_header(&[MAGIC_OF_FORMAT_2, &bytes[MAGIC.len()..]].concat());
+        }
         SNAPSHOT_STATE => drop(Session::load(&snapshot(&HEADER, data), BUILD)),
         // The writer takes one byte, and is the empty string.
         SNAPSHOT_STATE_OF_FORMAT_1 => {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_core::types::id::NodeId;
 use quorate_sim::internal::CLIENTS_START;
-use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, PlanSteps};
+use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections};
 use quorate_traces::{Latency, Plan};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -102,7 +102,7 @@ impl Network {
             all: Vec::new(),
             arrivals: BTreeMap::new(),
             packets: 0,
-            faults: PlanSteps::decode(&plan.directives).connection_faults,
+            faults: plan.connection_faults.clone(),
             latency_max,
             random: Random::new(plan.shape.seed, Purpose::Network),
         };

@@ -9,7 +9,7 @@ use futures::future::LocalBoxFuture;
 use quorate_core::types::scaling::FixedLimit;
 use quorate_sim::Report;
 use quorate_sim::internal::{Findings, Guarantee, Recording};
-use quorate_traces::{Plan, WorkloadStep};
+use quorate_traces::Plan;
 use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio::time::{advance, sleep_until};
 
@@ -64,9 +64,7 @@ struct Driver<'a> {
 impl Run {
     /// Returns the plan that replays the run, with the application's side of it.
     pub(crate) fn to_plan(&self) -> Plan {
-        let mut plan = self.recording.to_plan();
-        plan.directives.extend(self.journal.events().into_iter().map(|event| WorkloadStep::Application(event).into()));
-        plan
+        Plan { application: self.journal.events(), ..self.recording.to_plan() }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A plan has about ten faults, so they are tried one at a time.
 
 use quorate_sim::internal::without_member_change;
-use quorate_traces::{Plan, WorkloadStep};
+use quorate_traces::Plan;
 
 use crate::run::Run;
 
@@ -26,13 +26,15 @@ fn smaller_plans(plan: &Plan) -> Vec<Plan> {
         smaller.faults.remove(index);
         plans.push(smaller);
     }
-
-    for (index, directive) in plan.directives.iter().enumerate() {
-        if let Some(WorkloadStep::ConnectionFault(_) | WorkloadStep::TaskFault(_)) = directive.workload_step() {
-            let mut smaller = plan.clone();
-            smaller.directives.remove(index);
-            plans.push(smaller);
-        }
+    for index in 0..plan.connection_faults.len() {
+        let mut smaller = plan.clone();
+        smaller.connection_faults.remove(index);
+        plans.push(smaller);
+    }
+    for index in 0..plan.task_faults.len() {
+        let mut smaller = plan.clone();
+        smaller.task_faults.remove(index);
+        plans.push(smaller);
     }
     plans
 }

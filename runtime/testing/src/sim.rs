@@ -10,7 +10,7 @@ use quorate_client::internal::{ByteStream, Environment, WithEnvironment};
 use quorate_client::{Builder, Client, Error};
 use quorate_sim::internal::{CLIENTS_START, WALL_CLOCK_START};
 use quorate_traces::Plan;
-use quorate_traces::internal::{Connections, PlanSteps, TaskFault, TaskFaultKind};
+use quorate_traces::internal::{Connections, TaskFault, TaskFaultKind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until};
@@ -58,10 +58,10 @@ struct Machine {
 
 impl Sim {
     pub(crate) fn new(plan: &Plan, network: Arc<Network>) -> Self {
-        let PlanSteps { connection_faults, mut task_faults, .. } = PlanSteps::decode(&plan.directives);
+        let mut task_faults = plan.task_faults.clone();
         task_faults.sort_by_key(|fault| fault.at);
         let removal = plan.shape.service.iter().filter(|service| service.leaves > 0).map(|service| service.at);
-        let faults = plan.faults.iter().map(|it| it.at).chain(connection_faults.iter().map(|it| it.at));
+        let faults = plan.faults.iter().map(|it| it.at).chain(plan.connection_faults.iter().map(|it| it.at));
         let first_fault = faults.chain(removal).min();
         let shared = Shared {
             network,

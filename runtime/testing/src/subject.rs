@@ -9,7 +9,6 @@ use futures::future::LocalBoxFuture;
 use quorate_server::internal::FrontendLimits;
 use quorate_sim::GenerateOptions;
 use quorate_sim::internal::{CLIENTS_START, Findings, Tolerance, add_application_faults};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Plan, PlanTrace};
 
 use crate::config::ClusterConfig;
@@ -93,7 +92,7 @@ impl<'a> Subject<'a> {
     pub(crate) fn replay(&mut self, file: &Path) -> Result<(), Failure> {
         let invalid = |problem: String| Failure::new(format!("QUORATE_REPLAY: {problem}"));
         let plan = PlanTrace::load(file).map_err(|error| invalid(error.to_string()))?.plan;
-        self.calls_max = CALLS_MAX_BASE + 2 * PlanSteps::decode(&plan.directives).frontend_inputs.len();
+        self.calls_max = CALLS_MAX_BASE + 2 * plan.frontend_inputs.len();
 
         let run = self.run_through_sleeps(&plan, Purpose::Show).map_err(invalid)?;
         if run.cause.is_some() {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use quorate_client::{Cause, Error};
 use quorate_testing::Simulation;
 use quorate_traces::PlanTrace;
-use quorate_traces::internal::PlanSteps;
 use tokio::time::Instant;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -50,7 +49,7 @@ fn waiter_only_reads_while_the_lock_is_held() {
         panic!("only a failure has a trace");
     });
     let plan = PlanTrace::load(failure.unwrap_err().trace().unwrap()).unwrap().plan;
-    let events = PlanSteps::decode(&plan.directives).application;
+    let events = plan.application;
     let count = |name| events.iter().filter_map(|it| it.call()).filter(|call| call.command.starts_with(name)).count();
     assert!(count("Q.CAS") == 3 && (10..40).contains(&count("Q.GET")), "{events:#?}");
 }

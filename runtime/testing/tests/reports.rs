@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::Error;
 use quorate_testing::{FaultKind, Sim, Simulation};
 use quorate_traces::PlanTrace;
-use quorate_traces::internal::{ApplicationEvent, PlanSteps};
+use quorate_traces::internal::ApplicationEvent;
 
 use crate::support::{assert_says, output_of_own_process};
 
@@ -38,7 +38,7 @@ fn every_update_of_a_chain_is_shown_although_its_rows_skip_some() {
         panic!();
     });
     let plan = PlanTrace::load(failure.unwrap_err().trace().unwrap()).unwrap().plan;
-    let changes = PlanSteps::decode(&plan.directives).application.into_iter().filter_map(|event| match event {
+    let changes = plan.application.into_iter().filter_map(|event| match event {
         ApplicationEvent::Change { values, is_acknowledged: true, .. } => Some(values),
         _ => None,
     });
@@ -61,7 +61,7 @@ fn write_that_no_node_has_answered_is_looked_up_in_the_replicas() {
     assert_says(&applied, "cas:sales became 1 at");
 
     let plan = PlanTrace::load(applied.trace().unwrap()).unwrap().plan;
-    let events = PlanSteps::decode(&plan.directives).application;
+    let events = plan.application;
     assert!(events.iter().any(|event| matches!(event, ApplicationEvent::Log { text, .. } if text == "has an answer")));
     assert!(events.iter().any(|event| matches!(event, ApplicationEvent::Reset { .. })));
 

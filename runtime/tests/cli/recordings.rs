@@ -189,8 +189,8 @@ fn released_snapshots_keep_every_kind_of_step() {
     for (commit, name, kinds) in NEW_STEPS {
         let release = Release::unpack(commit);
         let (session, _) = Session::resume(&release.bytes(name), &build_fingerprint()).unwrap();
-        // A step that this build cannot decode would count as a directive for a message.
-        assert_eq!(session.plan().message_directives().count(), 0, "{name}");
+        // A step that was not converted would count as a directive for a message.
+        assert_eq!(session.plan().directives.len(), 0, "{name}");
         let plan = serde_json::to_string(session.plan()).unwrap();
         kinds.iter().for_each(|kind| assert!(plan.contains(kind), "{name} has lost `{kind}`"));
     }

@@ -9,8 +9,7 @@ use crate::Stopwatch;
 use crate::debug::Session;
 use crate::oracle::Property;
 use crate::run::{EVENTS_MAX, run};
-use quorate_traces::internal::PlanSteps;
-use quorate_traces::{Act, Directive, FaultRecord, MessageName, Op, Plan};
+use quorate_traces::{Act, Directive, FaultRecord, MessageName, Op, Plan, PlanStep};
 use std::collections::BTreeSet;
 
 /// The number of reseeded branches tried from each point.
@@ -27,8 +26,8 @@ pub struct CausalAnalysis {
     pub faults: Vec<FaultRecord>,
     /// The operations that are necessary for the violation.
     pub ops: Vec<Op>,
-    /// The message directives that are necessary for the violation.
-    pub directives: Vec<Directive>,
+    /// The steps, such as settings and message directives, that are necessary for the violation.
+    pub steps: Vec<PlanStep>,
     /// The messages that are necessary for the violation, in order: the event number and time of each delivery, and the
     /// message's name.
     pub messages: Vec<(u64, u64, MessageName)>,
@@ -43,7 +42,7 @@ pub struct CausalAnalysis {
 /// Analyses why `plan` fails, for at most `budget_ms` milliseconds. Returns `None` if it passes.
 pub fn analyze_causes(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<CausalAnalysis> {
     // A recorded result says nothing about a changed run.
-    if PlanSteps::decode(&plan.directives).frontend.is_some() {
+    if plan.frontend.is_some() {
         return None;
     }
     let report = run(plan);
@@ -60,9 +59,9 @@ pub fn analyze_causes(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) ->
     let faults = faults.map(|at| plan.faults[at].clone()).collect();
     let ops = (0..plan.ops.len()).filter(|&at| in_time() && passes_after(&|plan| drop(plan.ops.remove(at))));
     let ops = ops.map(|at| plan.ops[at].clone()).collect();
-    let necessary_directives =
-        (0..plan.directives.len()).filter(|&at| in_time() && passes_after(&|plan| drop(plan.directives.remove(at))));
-    let directives = necessary_directives.map(|at| plan.directives[at].clone()).collect();
+    let steps = plan.steps().into_iter().enumerate();
+    let steps = steps.filter(|&(at, _)| in_time() && passes_after(&|plan| plan.remove_steps(at..at + 1)));
+    let steps = steps.map(|(_, step)| step).collect();
     let inevitable_from = inevitable_from(plan, property, report.events, &in_time);
     let is_necessary = |message: &MessageName| {
         let message = message.clone();
@@ -73,16 +72,7 @@ pub fn analyze_causes(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) ->
     let mut messages: Vec<_> = last.filter(|(_, _, message)| in_time() && is_necessary(message)).collect();
     messages.reverse();
     let out_of_time = !in_time();
-    Some(CausalAnalysis {
-        property,
-        faults,
-        ops,
-        directives,
-        messages,
-        inevitable_from,
-        events: report.events,
-        out_of_time,
-    })
+    Some(CausalAnalysis { property, faults, ops, steps, messages, inevitable_from, events: report.events, out_of_time })
 }
 
 /// Returns the first delivery of every message.

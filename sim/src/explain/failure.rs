@@ -8,7 +8,7 @@ use crate::history::{Ending, OpRecord};
 use crate::oracle::Violation;
 use crate::report::Report;
 use quorate_checker::escape;
-use quorate_traces::internal::{ApplicationEvent, PlanSteps};
+use quorate_traces::internal::ApplicationEvent;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use quorate_traces::{Expect, OpKind, Origin, Plan, PlanTrace, VerdictWord};
@@ -49,16 +49,15 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
     if let Some(explanation) = explain_stale_read(plan, report) {
         line(format_args!("  because  {explanation}"));
     }
-    let steps = PlanSteps::decode(&plan.directives);
-    let is_recorded = steps.frontend.is_some();
+    let is_recorded = plan.frontend.is_some();
     let client_of_op: Vec<u32> = match is_recorded {
         true => report.history.iter().map(|record| record.client).collect(),
         false => plan.ops.iter().map(|op| op.client).collect(),
     };
     let mut clients = client_of_op.iter().collect::<BTreeSet<_>>().len();
-    if !steps.application.is_empty() {
+    if !plan.application.is_empty() {
         // The nodes see a client for each connection.
-        clients = steps
+        clients = plan
             .application
             .iter()
             .filter_map(ApplicationEvent::call)
@@ -82,7 +81,7 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
     if faults.len() > 6 {
         line(format_args!("    … and {} more faults", faults.len() - 6));
     }
-    for (index, call) in describe_calls(&steps.application).iter().enumerate() {
+    for (index, call) in describe_calls(&plan.application).iter().enumerate() {
         line(format_args!("  {:<8} {call}", if index == 0 { "calls" } else { "" }));
     }
     if !trace_file.is_empty() {

@@ -4,7 +4,7 @@
 
 use crate::generate::outages::HUNG_DISK_LATENCY;
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{ApplicationEvent, ConnectionFault, Connections, PlanSteps, Seconds};
+use quorate_traces::internal::{ApplicationEvent, ConnectionFault, Connections, Seconds};
 use quorate_traces::words::span;
 use quorate_traces::{CrashPoint, Fault, FaultRecord, Plan};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub struct FaultPeriod {
 
 /// Formats a plan's faults, each with its start.
 pub fn describe_faults(plan: &Plan) -> Vec<String> {
-    if PlanSteps::decode(&plan.directives).frontend.is_some() {
+    if plan.frontend.is_some() {
         return fault_periods(plan).iter().map(|fault| format!("{}  {}", Seconds(fault.at), fault.words)).collect();
     }
     let describe =
@@ -38,11 +38,10 @@ pub fn describe_faults(plan: &Plan) -> Vec<String> {
 
 /// Returns the faults of a run through the request path, by start.
 pub fn fault_periods(plan: &Plan) -> Vec<FaultPeriod> {
-    let steps = PlanSteps::decode(&plan.directives);
     let mut periods: Vec<FaultPeriod> = plan.faults.iter().map(|record| of_cluster(plan, record)).collect();
     periods.extend(member_changes(plan));
-    periods.extend(steps.connection_faults.iter().map(|fault| of_connections(fault, &steps.application)));
-    periods.extend(steps.task_faults.iter().map(|fault| FaultPeriod {
+    periods.extend(plan.connection_faults.iter().map(|fault| of_connections(fault, &plan.application)));
+    periods.extend(plan.task_faults.iter().map(|fault| FaultPeriod {
         at: fault.at,
         until: fault.until,
         words: fault.to_string(),

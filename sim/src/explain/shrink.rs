@@ -14,7 +14,6 @@ use crate::Stopwatch;
 use crate::oracle::Property;
 use crate::report::Report;
 use crate::run::{record_directives, run};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler};
 use std::collections::BTreeMap;
@@ -63,7 +62,7 @@ fn shrink_failure(
 ) -> Option<Shrunk> {
     let property = report.first()?.property;
     // A recorded result says nothing about a changed run.
-    if PlanSteps::decode(&plan.directives).frontend.is_some() {
+    if plan.frontend.is_some() {
         return Some(Shrunk { plan: plan.clone(), report, runs: 1, out_of_time: false });
     }
     let deadline = stopwatch.elapsed_ms().saturating_add(budget_ms);
@@ -100,11 +99,7 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     fn size(&self) -> (usize, usize, usize) {
-        (
-            self.best.faults.len() + self.best.ops.len(),
-            self.best.directives.len(),
-            self.best.shape.cluster.nodes as usize,
-        )
+        (self.best.faults.len() + self.best.ops.len(), self.best.steps().len(), self.best.shape.cluster.nodes as usize)
     }
 
     fn is_out_of_time(&self) -> bool {
@@ -140,7 +135,7 @@ impl Shrinker<'_> {
     fn remove_records(&mut self) {
         self.remove_chunks(|plan| plan.faults.len(), |plan, at| drop(plan.faults.drain(at)));
         self.remove_chunks(|plan| plan.ops.len(), |plan, at| drop(plan.ops.drain(at)));
-        self.remove_chunks(|plan| plan.directives.len(), |plan, at| drop(plan.directives.drain(at)));
+        self.remove_chunks(|plan| plan.steps().len(), Plan::remove_steps);
     }
 
     /// Schedules each operation at the time when its client really invoked it. Earlier operations that only kept the
@@ -314,23 +309,20 @@ impl Shrinker<'_> {
 /// Returns whether a smaller plan still has an operator, if it had one, and the nodes that its steps name. Otherwise it
 /// would fail for another reason.
 fn keeps_operator(before: &Plan, after: &Plan) -> bool {
-    let steps = after.operator_steps();
+    let steps = &after.operator;
     let mut nodes = steps.iter().flat_map(|step| step.action.nodes());
-    nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator_steps().is_empty()
+    nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator.is_empty()
 }
 
 /// Returns whether a plan keeps its machines. Its timeouts are not meant for another model of the network or the disks.
 fn keeps_hardware(before: &Plan, after: &Plan) -> bool {
-    let [before, after] = [before, after].map(|plan| PlanSteps::decode(&plan.directives));
-    (before.realistic, before.layout, before.disks_hang_from) == (after.realistic, after.layout, after.disks_hang_from)
+    (before.realistic, &before.layout, before.disks_hang_from)
+        == (after.realistic, &after.layout, after.disks_hang_from)
 }
 
 fn has_valid_scans(plan: &Plan) -> bool {
     let cluster = &plan.shape.cluster;
-    PlanSteps::decode(&plan.directives)
-        .scans
-        .iter()
-        .all(|scan| scan.check(cluster.machines(), cluster.partitions).is_ok())
+    plan.scans.iter().all(|scan| scan.check(cluster.machines(), cluster.partitions).is_ok())
 }
 
 /// Returns a short key in the same keyspace, if the key of operation `at` is long.
@@ -342,7 +334,7 @@ fn short_key(plan: &Plan, at: usize) -> Option<Blob> {
 }
 
 fn record_count(plan: &Plan) -> usize {
-    plan.ops.len() + plan.faults.len() + plan.directives.len()
+    plan.ops.len() + plan.faults.len() + plan.steps().len()
 }
 
 /// Returns the time at which the last operation starts or the last fault starts or ends.

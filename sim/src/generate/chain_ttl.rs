@@ -4,7 +4,7 @@
 
 use crate::rng::Stream;
 use quorate_traces::names::Blob;
-use quorate_traces::{KeyCondition, KeyStep, Op, OpKind, Plan, TransactionPlan, Ttl, WorkloadStep};
+use quorate_traces::{KeyCondition, KeyStep, Op, OpKind, Plan, TransactionPlan, Ttl};
 
 const MS: u64 = 1_000;
 /// A TTL that outlasts the run.
@@ -25,8 +25,7 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
     let mut generator = Generator { rng, shortest: interval / 4, longest };
     for op in plan.ops.iter_mut().filter(|op| super::chains::is_chained(op)) {
         if generator.rng.below(100) < percent {
-            plan.directives
-                .extend(generator.convert(op).map(|transaction| WorkloadStep::Transaction(transaction).into()));
+            plan.transactions.extend(generator.convert(op));
         }
     }
     if rng.one_in(2) {

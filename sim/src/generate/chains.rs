@@ -14,7 +14,7 @@ use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
     ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Level, Op, OpKind, Plan, Timeouts, Transition,
-    TriggerPlan, TriggeredFault, WorkloadStep,
+    TriggerPlan, TriggeredFault,
 };
 
 /// Returns whether a fault permanently damages a disk or makes it lie.
@@ -154,7 +154,7 @@ fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
         skip += rng.between(2, 4) as u16;
         let mut trigger = TriggerPlan::new(Transition::ChainJoin, 12);
         (trigger.skip, trigger.fault) = (skip, Some((TriggeredFault::Crash, (election / 4) as u32)));
-        plan.directives.push(WorkloadStep::Trigger(trigger).into());
+        plan.triggers.push(trigger);
     }
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until + 12 * election);
 }

@@ -3,7 +3,7 @@
 use super::topology::GeneratedShape;
 use crate::rng::Stream;
 use quorate_traces::names::Blob;
-use quorate_traces::{KeyStep, Level, Op, OpKind, Plan, TransactionPlan, WorkloadStep};
+use quorate_traces::{KeyStep, Level, Op, OpKind, Plan, TransactionPlan};
 
 /// The length of the workload in resend intervals. A pass starts at most once per interval.
 const WORKLOAD_RESENDS: u64 = 30;
@@ -27,7 +27,7 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
         return;
     }
     let delay = rng.pick(&[1, 1, 1, plan.shape.timeouts.resend, plan.shape.timeouts.request]);
-    plan.directives.push(WorkloadStep::Gc { delay }.into());
+    plan.gc_delay = Some(delay);
     let percent = rng.pick(&[10, 30, 50]);
     for op in plan.ops.iter_mut().filter(|op| op.what == OpKind::Put && op.lasts.is_none()) {
         if rng.below(100) < percent {
@@ -55,5 +55,5 @@ fn watch_across_purge(plan: &mut Plan, rng: &mut Stream) {
         (op.key, op.client, op.level, op.lasts) = (Blob::text("cas/watched"), client, Level::Keyspace, None);
         (op.what, op.value) = (what, (what == OpKind::Put).then(|| Blob::text("1")));
     }
-    plan.directives.push(WorkloadStep::Transaction(transaction).into());
+    plan.transactions.push(transaction);
 }

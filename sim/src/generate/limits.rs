@@ -3,7 +3,7 @@
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::limits::Limit;
 use quorate_core::types::scaling::FixedLimit;
-use quorate_traces::{LastReads, Plan, Scheduler, WorkloadStep};
+use quorate_traces::{LastReads, Plan, Scheduler};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns the limits of a table that a seed lowers, with their values. Two seeds in five lower none.
@@ -30,10 +30,10 @@ fn lowered_percent(seed: u64) -> u64 {
 
 /// Adds a step for each limit that the seed lowers.
 pub(super) fn generate(plan: &mut Plan) {
-    let is_realistic = plan.workload_steps().any(|step| matches!(step, WorkloadStep::Realistic(_)));
+    let is_realistic = plan.realistic.is_some();
     let is_ordered = plan.shape.net.fifo && plan.shape.scheduler == Scheduler::Latency;
     let is_wanted = |(limit, _): &(Limit, usize)| match limit {
-        // The step `ChainClientsMax` lowers it, together with a workload that has enough clients.
+        // `Plan::chain_clients_max` lowers it, together with a workload that has enough clients.
         Limit::ChainClients => false,
         // Without this buffer, a network that always reorders lets about three updates through per resend.
         Limit::OutOfOrderBytes => is_ordered,
@@ -44,6 +44,6 @@ pub(super) fn generate(plan: &mut Plan) {
         _ => !is_realistic,
     };
     for (limit, value) in choose_limits(plan.shape.seed).into_iter().filter(is_wanted) {
-        plan.directives.push(WorkloadStep::Limit { name: limit.name().to_owned(), value: value as u32 }.into());
+        plan.limits.push((limit.name().to_owned(), value as u32));
     }
 }

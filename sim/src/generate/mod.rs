@@ -423,13 +423,7 @@ fn fill_shape(
     generated.shape.cluster.partitions = pacing::partitions(seed, options);
     features.delay_workload(&mut generated);
     let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
-    let mut plan = Plan {
-        scenario: options.scenario.name().to_owned(),
-        shape: generated.shape.clone(),
-        ops,
-        faults: Vec::new(),
-        directives: Vec::new(),
-    };
+    let mut plan = Plan { ops, ..Plan::new(options.scenario.name(), generated.shape.clone()) };
     features.choose_keys(&mut plan);
     let partitions = match options.scenario {
         Scenario::Hints => hints::choose_outages(&mut plan, &mut Stream::new(seed, Purpose::Hints, 1)),
@@ -526,7 +520,7 @@ mod tests {
     #[test]
     fn every_workload_feature_is_generated_often() {
         use quorate_core::cluster::placement::{SLOTS, slot};
-        use quorate_traces::{Op, OpKind, WorkloadStep};
+        use quorate_traces::{Op, OpKind};
         use std::collections::BTreeMap;
         let mut seeds_with: BTreeMap<&str, u32> = BTreeMap::new();
         for seed in 0..1_000 {
@@ -555,12 +549,12 @@ mod tests {
                 ("retries", plan.ops.iter().any(|op| op.retry.is_some())),
                 ("values with a TTL", plan.ops.iter().any(|op| op.what == OpKind::Put && op.lasts.is_some())),
                 ("concurrent writers", plan.ops.iter().any(|op| concurrent_writers(op) >= 3)),
-                ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
-                ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
-                ("slow reads", plan.workload_steps().any(|step| matches!(step, WorkloadStep::SlowReads(_)))),
-                ("read errors", plan.workload_steps().any(|step| matches!(step, WorkloadStep::ReadErrors { .. }))),
-                ("triggers", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Trigger(_)))),
-                ("tombstone GC", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. }))),
+                ("scans", !plan.scans.is_empty()),
+                ("transactions", !plan.transactions.is_empty()),
+                ("slow reads", plan.slow_reads.is_some()),
+                ("read errors", plan.read_errors_per_million.is_some()),
+                ("triggers", !plan.triggers.is_empty()),
+                ("tombstone GC", plan.gc_delay.is_some()),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);

@@ -7,7 +7,7 @@ use quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::{OutageKind, OutagePlan};
-use quorate_traces::{Fault, FaultKind, Plan, WorkloadStep};
+use quorate_traces::{Fault, FaultKind, Plan};
 
 /// The latency of a slow disk that [`add_hang_step`] turns into a hang.
 pub(crate) const HUNG_DISK_LATENCY: u64 = 60_000_000;
@@ -33,7 +33,7 @@ pub(super) fn hang_disks(plan: &mut Plan) {
 /// Must run once the plan has all its faults.
 pub(super) fn add_hang_step(plan: &mut Plan) {
     if plan.faults.iter().any(|record| matches!(record.fault, Fault::SlowDisk { by: HUNG_DISK_LATENCY.., .. })) {
-        plan.directives.push(WorkloadStep::DisksHangFrom(HUNG_DISK_LATENCY).into());
+        plan.disks_hang_from = Some(HUNG_DISK_LATENCY);
     }
 }
 
@@ -47,14 +47,14 @@ pub(super) fn add_steps(options: &GenerateOptions, plan: &mut Plan) {
     choose_chain_minimum(plan, rng);
 
     // An operator would repair the member.
-    if !plan.operator_steps().is_empty() {
+    if !plan.operator.is_empty() {
         return;
     }
     let mut members: Vec<NodeId> = (1..=plan.shape.cluster.machines()).map(NodeId).collect();
     rng.shuffle(&mut members);
     for &n in members.iter().skip(1).take(rng.pick(&[1, 1, 2])) {
         let (kind, fault) = rng.pick(&KINDS);
-        plan.directives.extend(options.allows(fault).then(|| WorkloadStep::Outage(OutagePlan { n, kind }).into()));
+        plan.outages.extend(options.allows(fault).then_some(OutagePlan { n, kind }));
     }
 }
 
@@ -66,14 +66,15 @@ fn choose_chain_minimum(plan: &mut Plan, rng: &mut Stream) {
     // With a minimum of one, a damaged disk may hold the only copy of a write.
     let has_damage = plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind()));
     let members = if !has_damage && rng.one_in(8) { 1 } else { CHAIN_MEMBERS_MIN_DEFAULT };
-    plan.directives.push(WorkloadStep::ChainMembersMin(members).into());
+    // A user's configuration has its own minimum.
+    plan.chain_members_min.get_or_insert(members);
 
     // Until version 4, each head follows its own setting.
-    let is_new = plan.workload_steps().any(|step| step == WorkloadStep::Version4 { at: 0 });
+    let is_new = plan.version4_at == Some(0);
     if members > 1 && !has_damage && is_new && rng.one_in(2) {
         let mut nodes: Vec<NodeId> = (1..=plan.shape.cluster.nodes).map(NodeId).collect();
         rng.shuffle(&mut nodes);
         let differing = nodes.into_iter().skip(1).take(rng.pick(&[1, 2]));
-        plan.directives.extend(differing.map(|n| WorkloadStep::OwnChainMembersMin { n, members: 1 }.into()));
+        plan.own_chain_minimums.extend(differing.map(|n| (n, 1)));
     }
 }

@@ -9,7 +9,7 @@ use quorate_core::io::message::{HintKind, Kind};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{Fault, FaultKind, FaultRecord, Level, OpKind, Plan, ScanPlan, WorkloadStep};
+use quorate_traces::{Fault, FaultKind, FaultRecord, Level, OpKind, Plan, ScanPlan};
 
 const MS: u64 = 1_000;
 
@@ -43,7 +43,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let fault_times = plan.faults.iter().flat_map(|record| [Some(record.at), record.fault.until()]);
     let mut changes: Vec<u64> = fault_times.flatten().collect();
     changes.extend(plan.shape.service.iter().map(|service| service.at));
-    changes.extend(plan.operator_steps().iter().map(|step| step.at));
+    changes.extend(plan.operator.iter().map(|step| step.at));
     changes.retain(|at| (first..plan.shape.phases.heal_at).contains(at));
     changes.push(plan.shape.phases.heal_at);
     for number in 0..rng.between(4, 12) {
@@ -55,13 +55,13 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         if number == 0 && rng.one_in(4) {
             scan.partition = None;
         }
-        plan.directives.push(WorkloadStep::Scan(scan).into());
+        plan.scans.push(scan);
     }
     for (after, node) in aims.into_iter().take(2) {
         for _ in 0..8 {
             let longest = (4 * plan.shape.timeouts.election).max(50 * MS);
             let scan = scan_of_a_key(plan, after + rng.log_uniform(longest / 16, longest), vec![node], rng);
-            plan.directives.push(WorkloadStep::Scan(scan).into());
+            plan.scans.push(scan);
         }
     }
 }
@@ -97,7 +97,7 @@ fn make_one_node_lag(options: &GenerateOptions, plan: &mut Plan, rng: &mut Strea
     // Chains and operators have their own schedules of faults.
     let has_chains = plan.shape.cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
     let is_allowed = [FaultKind::Partition, FaultKind::Filter].into_iter().all(|kind| options.allows(kind));
-    if has_chains || !is_allowed || plan.shape.cluster.nodes < 3 || !plan.operator_steps().is_empty() {
+    if has_chains || !is_allowed || plan.shape.cluster.nodes < 3 || !plan.operator.is_empty() {
         return None;
     }
     let count = plan.ops.len() as u64;

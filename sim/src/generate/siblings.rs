@@ -4,7 +4,7 @@ use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{OpKind, Plan, WorkloadStep};
+use quorate_traces::{OpKind, Plan};
 
 /// Uses its own random stream, so seeds without siblings are unaffected.
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
@@ -47,6 +47,6 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         }
     }
     if rng.one_in(2) {
-        plan.directives.push(WorkloadStep::NewestReads { every: rng.pick(&[1, 2, 3]) }.into());
+        plan.newest_reads_every = Some(rng.pick(&[1, 2, 3]));
     }
 }

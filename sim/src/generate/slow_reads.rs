@@ -2,7 +2,7 @@
 
 use super::GenerateOptions;
 use crate::rng::Stream;
-use quorate_traces::{Latency, Plan, WorkloadStep};
+use quorate_traces::{Latency, Plan};
 
 /// A request may take this many fault-free steps, each with one access to the disk.
 const STEPS_PER_REQUEST: u64 = 12;
@@ -13,5 +13,5 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     }
     let longest = plan.shape.timeouts.request / STEPS_PER_REQUEST;
     let latency = rng.pick(&[plan.shape.disk.sync, Latency::HeavyTail { min: 1, unit: longest / 64, max: longest }]);
-    plan.directives.push(WorkloadStep::SlowReads(latency).into());
+    plan.slow_reads = Some(latency);
 }

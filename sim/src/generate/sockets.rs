@@ -2,11 +2,11 @@
 
 use super::GenerateOptions;
 use crate::rng::{Purpose, Stream};
-use quorate_traces::{Plan, WorkloadStep};
+use quorate_traces::Plan;
 
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan) {
     let rng = &mut Stream::new(plan.shape.seed, Purpose::Gossip, 1);
     if !options.scenario.fails_on_purpose() && !plan.faults.is_empty() && rng.one_in(2) {
-        plan.directives.push(WorkloadStep::ClosingSockets {}.into());
+        plan.has_closing_sockets = true;
     }
 }

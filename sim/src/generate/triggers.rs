@@ -5,9 +5,7 @@ use super::{GenerateOptions, Scenario};
 use crate::oracle::has_timing_bounds;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
-use quorate_traces::{
-    Fault, FaultKind, FaultRecord, OperatorAction, Plan, Transition, TriggerPlan, TriggeredFault, WorkloadStep,
-};
+use quorate_traces::{Fault, FaultKind, FaultRecord, OperatorAction, Plan, Transition, TriggerPlan, TriggeredFault};
 
 const FAULTS: [(TriggeredFault, FaultKind); 4] = [
     (TriggeredFault::Crash, FaultKind::Crash),
@@ -58,7 +56,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         };
         trigger.skip = rng.log_uniform(1, occurrences) as u16 - 1;
         trigger.fault = (may_fail && options.allows(kind) && (ops == 0 || rng.one_in(2))).then_some((fault, micros));
-        plan.directives.extend((ops > 0 || trigger.fault.is_some()).then(|| WorkloadStep::Trigger(trigger).into()));
+        plan.triggers.extend((ops > 0 || trigger.fault.is_some()).then_some(trigger));
     }
     // Most transitions follow the end of a fault, and triggers end with the healing.
     shape.phases.heal_at += 2 * longest;
@@ -71,14 +69,13 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
 /// Returns the starts of the activities that only some plans have.
 fn activity_transitions(plan: &Plan) -> Vec<Transition> {
     let mut transitions = Vec::new();
-    if plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. })) {
+    if plan.gc_delay.is_some() {
         transitions.extend([Transition::GcConfirm, Transition::GcFence]);
         transitions.extend(plan.shape.cluster.keyspaces.iter().any(|it| it.sloppy).then_some(Transition::GcDrain));
     }
-    transitions
-        .extend(plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_))).then_some(Transition::Scan));
+    transitions.extend((!plan.scans.is_empty()).then_some(Transition::Scan));
     transitions.extend(plan.shape.service.is_some().then_some(Transition::Stream));
-    for step in plan.operator_steps() {
+    for step in &plan.operator {
         match step.action {
             OperatorAction::Upgrade => transitions.push(Transition::Upgrade),
             OperatorAction::AddKeyspace(_) => transitions.push(Transition::NewKeyspace),

@@ -6,7 +6,7 @@
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, chain_ttl, gc, scans, wrong_ids};
 use crate::rng::{Purpose, Stream};
-use quorate_traces::{Plan, WorkloadStep};
+use quorate_traces::Plan;
 
 /// The features of one run. Each has its own random stream, so seeds without them are unaffected.
 #[derive(Clone, Copy, Debug)]
@@ -77,20 +77,23 @@ impl Features {
 
     fn choose_versions(self, plan: &mut Plan) {
         let rng = &mut self.rng(6);
-        let has_operator = !plan.operator_steps().is_empty();
+        let has_operator = !plan.operator.is_empty();
         if !self.is_enabled && !has_operator && rng.one_in(2) {
             return;
         }
         let later = rng.between(0, plan.shape.phases.heal_at);
-        let steps = match (rng.below(20), has_operator) {
-            (0, true) => vec![],
-            (0, false) => vec![WorkloadStep::Finalize { at: 0 }],
-            (1, false) => vec![WorkloadStep::Finalize { at: 0 }, WorkloadStep::Version3 { at: later }],
-            (2, _) => vec![WorkloadStep::Version3 { at: 0 }],
-            (3 | 4, false) => vec![WorkloadStep::Version3 { at: 0 }, WorkloadStep::Version4 { at: later }],
-            _ => vec![WorkloadStep::Version4 { at: 0 }],
+        let (finalize_at, version3_at, version4_at) = match (rng.below(20), has_operator) {
+            (0, true) => (None, None, None),
+            (0, false) => (Some(0), None, None),
+            (1, false) => (Some(0), Some(later), None),
+            (2, _) => (None, Some(0), None),
+            (3 | 4, false) => (None, Some(0), Some(later)),
+            _ => (None, None, Some(0)),
         };
-        plan.directives.extend(steps.into_iter().map(Into::into));
+        plan.finalize_at = finalize_at;
+        plan.version3_at = version3_at;
+        // An operator's script may need version 4.
+        plan.version4_at = plan.version4_at.or(version4_at);
     }
 }
 

@@ -3,7 +3,7 @@
 use super::chains::is_chained;
 use crate::rng::Stream;
 use quorate_traces::names::Blob;
-use quorate_traces::{Level, Op, OpKind, Plan, WorkloadStep};
+use quorate_traces::{Level, Op, OpKind, Plan};
 
 const RACES_MAX: usize = 6;
 
@@ -17,10 +17,11 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
         op.id |= !rng.one_in(4);
     }
     if rng.one_in(3) {
-        return plan.directives.push(WorkloadStep::ChainClientsMax(rng.pick(&[1, 2, 3])).into());
+        plan.chain_clients_max = Some(rng.pick(&[1, 2, 3]));
+        return;
     }
     let every = rng.pick(&[2, 3, 5]);
-    plan.directives.push(WorkloadStep::WrongIds { every }.into());
+    plan.wrong_ids_every = Some(every);
     if rng.one_in(2) {
         race_for_ids(plan, every);
     }

@@ -12,7 +12,6 @@ use crate::layout::Layout;
 use quorate_core::io::effect::{Effect, Outcome};
 use quorate_core::types::coverage::CoveragePoint;
 use quorate_core::types::keyspace::{Need, Regional, Versions};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,11 +66,11 @@ struct Delays {
 }
 
 impl AvailabilityOracle {
-    pub(crate) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let cluster = &plan.shape.cluster;
-        let layout = Layout::of(cluster, steps);
+        let layout = Layout::of(plan);
         let split = match (&plan.faults[..], longest_round_trips(&plan.shape.net, &layout)) {
-            ([only], Some((local_round_trip, round_trip))) if has_no_other_faults(plan, steps) => {
+            ([only], Some((local_round_trip, round_trip))) if has_no_other_faults(plan) => {
                 let side = |node: u32| match &only.fault {
                     Fault::Partition { a, .. } => a.iter().any(|id| id.0 == node + 1),
                     Fault::RegionCut { region, .. } => layout.region(node) == *region,
@@ -202,12 +201,12 @@ impl AvailabilityOracle {
 
 /// Returns whether the listed faults are the only adversity in `plan`. A node may also rightly refuse a request because
 /// of a wrong clock, a slow reply or overload.
-fn has_no_other_faults(plan: &Plan, steps: &PlanSteps) -> bool {
+fn has_no_other_faults(plan: &Plan) -> bool {
     let shape = &plan.shape;
     shape.service.is_none()
-        && steps.is_workload_only()
-        && steps.read_errors_per_million.is_none()
-        && steps.value_damage_per_million.is_none()
+        && plan.is_workload_only()
+        && plan.read_errors_per_million.is_none()
+        && plan.value_damage_per_million.is_none()
         && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
         && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
         && shape.timeouts.in_flight_max >= 1_024

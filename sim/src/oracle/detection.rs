@@ -9,7 +9,6 @@
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::member_state::{MemberState as Word, Rank, Rumour};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,8 +48,8 @@ struct Span {
 }
 
 impl DetectionOracle {
-    pub(crate) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
-        let spans = if has_low_latency(plan, steps) { spans(plan) } else { Vec::new() };
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let spans = if has_low_latency(plan) { spans(plan) } else { Vec::new() };
         Self { members: plan.shape.cluster.nodes as usize, spans, ..Self::default() }
     }
 
@@ -128,7 +127,7 @@ impl DetectionOracle {
 
 /// Returns whether clocks do not drift, membership is fixed, and an indirect probe is answered well within its third of
 /// a period.
-fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
+fn has_low_latency(plan: &Plan) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let Latency::Uniform { max, .. } = net.latency else { return false };
     let trip = max.saturating_add(net.rack_penalty).saturating_add(net.region_penalty);
@@ -138,7 +137,7 @@ fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
         && shape.clocks.iter().all(|clock| clock.drift_ppm == 0)
         && shape.cluster.nodes >= 3
         && shape.service.is_none()
-        && steps.is_workload_only()
+        && plan.is_workload_only()
 }
 
 /// Computes the spans of a plan, up to the first fault whose effect on the members' views cannot be predicted.
@@ -191,7 +190,7 @@ mod tests {
     fn every_gossip_plan_checks_a_crash_and_a_recovery() {
         for seed in 0..200 {
             let plan = generate(seed, &GenerateOptions::of(Scenario::Gossip));
-            let spans = DetectionOracle::new(&plan, &PlanSteps::decode(&plan.directives)).spans;
+            let spans = DetectionOracle::new(&plan).spans;
             assert!(spans.iter().any(|span| span.dead.is_some_and(|(_, deadline)| deadline < span.until)), "{seed}");
             assert!(spans.iter().any(|span| span.dead.is_none() && span.from < span.until), "{seed}");
         }

@@ -6,7 +6,6 @@
 
 use super::property::{CheckResult, Guarantee, fail_check};
 use quorate_core::io::message::ConfigLogMessage;
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +20,8 @@ pub(super) struct ElectionOracle {
 }
 
 impl ElectionOracle {
-    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
-        Self { window: election_window(plan).filter(|_| has_low_latency(plan, steps)) }
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { window: election_window(plan).filter(|_| has_low_latency(plan)) }
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -70,7 +69,7 @@ fn bootstrap_deadline(plan: &Plan) -> u64 {
 }
 
 /// Returns whether clocks do not drift, membership is fixed, and a vote takes a small fraction of the election timeout.
-fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
+fn has_low_latency(plan: &Plan) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let is_short = |time: &Latency| matches!(time, Latency::Uniform { max, .. } if *max < shape.timeouts.election / 50);
     [&net.latency, &shape.disk.write, &shape.disk.sync].into_iter().all(is_short)
@@ -79,5 +78,5 @@ fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
         && shape.cluster.nodes >= 3
         && shape.cluster.joins.is_empty()
         && shape.service.as_ref().is_none_or(|service| service.leaves == 0)
-        && steps.is_workload_only()
+        && plan.is_workload_only()
 }

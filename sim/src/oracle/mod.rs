@@ -136,7 +136,6 @@ use purges::PurgeOracle;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{OpKind, Plan, Shape, Ttl};
 use quorums::QuorumIntersectionOracle;
 use raft_safety::RaftSafetyOracle;
@@ -283,20 +282,20 @@ impl ViolationSink {
 
 impl Oracles {
     /// Creates the oracles for a run of `plan` that uses these keys.
-    pub(crate) fn new(plan: &Plan, steps: &PlanSteps, keys: &Keys) -> Self {
+    pub(crate) fn new(plan: &Plan, keys: &Keys) -> Self {
         let has_chain_logs = keys.iter().any(|info| info.is_chained());
         let keys = keys.len();
         let Shape { cluster, timeouts: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
-            exemptions: Exemptions::without(&steps.strict),
+            exemptions: Exemptions::without(&plan.strict),
             requests: RequestCounts::default(),
-            has_operations: steps.frontend.is_none(),
+            has_operations: plan.frontend.is_none(),
             rollbacks: Rollbacks::default(),
             is_over: false,
-            findings: steps.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),
+            findings: plan.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),
             checked: InvariantSet::default(),
-            steps: StepOracles::new(nodes, steps.down_after()),
+            steps: StepOracles::new(nodes, plan.effective_down_after()),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
             highest_versions: BTreeMap::new(),
@@ -306,17 +305,17 @@ impl Oracles {
             durable: DurabilityOracle::new(nodes, keys),
             monotonic: MonotonicReadOracle::new(keys),
             later_writes: LaterWriteOracle::default(),
-            regions: RegionOracle::new(Layout::of(cluster, steps)),
-            available: AvailabilityOracle::new(plan, steps),
-            service_level: ServiceLevelOracle::new(plan, steps).filter(|_| steps.frontend.is_none()),
+            regions: RegionOracle::new(Layout::of(plan)),
+            available: AvailabilityOracle::new(plan),
+            service_level: ServiceLevelOracle::new(plan).filter(|_| plan.frontend.is_none()),
             load: LoadOracle::new(timeout.waiting_bytes_max),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
-            detection: DetectionOracle::new(plan, steps),
+            detection: DetectionOracle::new(plan),
             former_replicas: Default::default(),
             copies: NewReplicaOracle::new(timeout.election > 0),
             votes: VoteDelayOracle::new(timeout.election),
-            election: ElectionOracle::new(plan, steps),
+            election: ElectionOracle::new(plan),
             answers: ResponseOracle::new(nodes, ops, plan.shape.counters_from),
             values: ValueOracle::new(nodes, keys),
             wal_loss: WalLossOracle::new(bootstrap_nodes, nodes),
@@ -646,10 +645,9 @@ impl Oracles {
 
 /// Returns whether a plan's faults are so simple that detection, election or availability has a deadline.
 pub(crate) fn has_timing_bounds(plan: &Plan) -> bool {
-    let steps = PlanSteps::decode(&plan.directives);
-    DetectionOracle::new(plan, &steps).has_deadline()
-        || ElectionOracle::new(plan, &steps).has_deadline()
-        || AvailabilityOracle::new(plan, &steps).has_deadline()
+    DetectionOracle::new(plan).has_deadline()
+        || ElectionOracle::new(plan).has_deadline()
+        || AvailabilityOracle::new(plan).has_deadline()
 }
 
 fn borrow_records(held: &[(usize, Option<Record>)]) -> Vec<(usize, Option<&Record>)> {

@@ -20,7 +20,6 @@ use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::types::id::{CallId, Epoch, Incarnation, Key, NodeId};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::assert_matches;
@@ -85,7 +84,7 @@ impl Context {
     /// The calls of scans are numbered from here, above those of operations.
     pub(crate) const FIRST_SCAN_CALL: u64 = 1 << 31;
 
-    pub(crate) fn new(plan: &Arc<Plan>, steps: &PlanSteps, keys: Keys) -> Self {
+    pub(crate) fn new(plan: &Arc<Plan>, keys: Keys) -> Self {
         let shape = &plan.shape;
         let nodes = shape.cluster.machines();
         let mut tie_rng = Stream::new(shape.seed, Purpose::TieBreaks, 0);
@@ -96,13 +95,13 @@ impl Context {
             now: 0,
             queue: Queue::default(),
             tie_breaker: TieBreaker { tie_seed, priorities, changes: 0 },
-            oracles: Oracles::new(plan, steps, &keys),
+            oracles: Oracles::new(plan, &keys),
             keys,
-            layout: Layout::of(&shape.cluster, steps),
+            layout: Layout::of(plan),
             violations: Vec::new(),
             audit: Audit::of(plan),
             in_progress: ActiveFaults::of(plan),
-            frontend: FrontendCalls::of(steps),
+            frontend: FrontendCalls::of(plan),
             outputs: Vec::new(),
             actions: None,
         }

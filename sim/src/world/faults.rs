@@ -13,7 +13,6 @@ use quorate_core::Input;
 use quorate_core::storage::wal::{Disk, DiskError};
 use quorate_core::types::id::{GroupId, LogPosition, NodeId, PartitionId};
 use quorate_core::types::row::{Row, RowKind, RowRange};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -416,5 +415,5 @@ fn index(node: NodeId) -> usize {
 
 /// Returns whether a disk with this extra latency hangs.
 fn is_hang(cx: &Context, latency: u64) -> bool {
-    PlanSteps::decode(&cx.plan.directives).disks_hang_from.is_some_and(|from| latency >= from)
+    cx.plan.disks_hang_from.is_some_and(|from| latency >= from)
 }

@@ -10,21 +10,21 @@ use super::service::ConfigService;
 use quorate_core::Input;
 use quorate_core::cluster::Change;
 use quorate_core::cluster::{Amendment, CHAIN_MEMBERS_MIN_DEFAULT, ClusterVersion};
-use quorate_traces::internal::PlanSteps;
+use quorate_traces::Plan;
 
 /// The minimum interval between attempts.
 const RETRY_INTERVAL_MIN: u64 = 5_000;
 
 /// Prepares the machines, and schedules the first attempt for each version that the plan finalizes.
-pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, steps: &PlanSteps) {
+pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, plan: &Plan) {
     // An operator decides about builds and upgrades itself.
-    if !steps.operator.is_empty() || steps.finalize_at.or(steps.version3_at).or(steps.version4_at).is_none() {
+    if !plan.operator.is_empty() || plan.finalize_at.or(plan.version3_at).or(plan.version4_at).is_none() {
         return;
     }
     for host in hosts.all.iter_mut() {
-        host.versions = HostVersions { build: newest_build(steps), is_raised_at_start: true, ..host.versions };
+        host.versions = HostVersions { build: newest_build(plan), is_raised_at_start: true, ..host.versions };
     }
-    for (version, at) in [(2, steps.finalize_at), (3, steps.version3_at), (4, steps.version4_at)] {
+    for (version, at) in [(2, plan.finalize_at), (3, plan.version3_at), (4, plan.version4_at)] {
         if let Some(at) = at {
             cx.schedule_at(at, 0, Event::Finalize(ClusterVersion(version)));
         }

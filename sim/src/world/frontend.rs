@@ -9,14 +9,13 @@ use crate::oracle::{Guarantee, Invariant, Violation};
 use quorate_core::Input;
 use quorate_core::io::input::Request;
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 
 /// Refuses a plan that mixes recorded inputs with a workload of the simulator's own.
-pub(super) fn check(plan: &Plan, steps: &PlanSteps) -> Result<(), String> {
+pub(super) fn check(plan: &Plan) -> Result<(), String> {
     let has_own_workload =
-        plan.ops.len() + steps.scans.len() + steps.triggers.len() + steps.operator.len() + steps.outages.len() > 0;
-    match &steps.frontend {
-        None if !steps.frontend_inputs.is_empty() => Err("frontend-input needs the step frontend".to_owned()),
+        plan.ops.len() + plan.scans.len() + plan.triggers.len() + plan.operator.len() + plan.outages.len() > 0;
+    match &plan.frontend {
+        None if !plan.frontend_inputs.is_empty() => Err("frontend-input needs the step frontend".to_owned()),
         Some(_) if has_own_workload => {
             Err("a plan with the step frontend cannot have operations, scans, triggers, outages or an operator"
                 .to_owned())

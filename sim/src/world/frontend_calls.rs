@@ -11,7 +11,8 @@ use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::io::input::{Command, KeyRequest};
 use quorate_core::types::id::{CallId, Key, NodeId};
 use quorate_traces::OpKind;
-use quorate_traces::internal::{FrontendInput, FrontendPlan, PlanSteps};
+use quorate_traces::Plan;
+use quorate_traces::internal::{FrontendInput, FrontendPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,11 +42,11 @@ pub(crate) struct FrontendCalls {
 }
 
 impl FrontendCalls {
-    pub(crate) fn of(steps: &PlanSteps) -> Option<Box<Self>> {
+    pub(crate) fn of(plan: &Plan) -> Option<Box<Self>> {
         Some(Box::new(Self {
-            plan: Arc::new(steps.frontend.clone()?),
-            inputs: Arc::new(steps.frontend_inputs.clone()),
-            has_node_oracles: steps.has_node_oracles,
+            plan: Arc::new(plan.frontend.clone()?),
+            inputs: Arc::new(plan.frontend_inputs.clone()),
+            has_node_oracles: plan.has_node_oracles,
             delivered: 0,
             response_digest: Digest::default(),
             responses: None,

@@ -17,7 +17,6 @@ use quorate_core::Input;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::{Duration, WallTime};
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 
 /// The interval between reachability checks. It corresponds to the real heartbeat interval, scaled to runs of a few
 /// seconds.
@@ -32,11 +31,11 @@ const UNREACHABLE_AFTER_CHECKS: u8 = 2;
 const SERVER_CHECKS: (u64, u8) = (1_000_000, 3);
 
 /// Returns whether heartbeats could reveal anything in this plan.
-pub(crate) fn needs_heartbeats(plan: &Plan, steps: &PlanSteps) -> bool {
+pub(crate) fn needs_heartbeats(plan: &Plan) -> bool {
     !plan.faults.is_empty()
-        || steps.realistic.is_some()
-        || !steps.operator.is_empty()
-        || !steps.outages.is_empty()
+        || plan.realistic.is_some()
+        || !plan.operator.is_empty()
+        || !plan.outages.is_empty()
         || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
 

@@ -85,7 +85,6 @@ use crate::layout::Layout;
 use context::NodeOutput;
 use faults::Faults;
 use probes::backlog::BacklogProbe;
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Checkpoint, Plan};
 use serde::{Deserialize, Serialize};
 use service::ConfigService;
@@ -129,22 +128,22 @@ pub(crate) struct World {
 impl World {
     /// Builds the cluster of `plan` and queues everything that the plan schedules.
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
-        let (cluster, steps) = (&plan.shape.cluster, PlanSteps::decode(&plan.directives));
-        Layout::check(cluster, &steps)?;
-        if let Some(outage) = steps.outages.iter().find(|outage| !(1..=cluster.machines()).contains(&outage.n.0)) {
+        let cluster = &plan.shape.cluster;
+        Layout::check(plan)?;
+        if let Some(outage) = plan.outages.iter().find(|outage| !(1..=cluster.machines()).contains(&outage.n.0)) {
             return Err(format!("outage.n is {}, but must be one of n1 to n{}", outage.n, cluster.machines()));
         }
-        steps.strict.iter().try_for_each(|name| Exemption::parse_strict(name).map(drop))?;
-        steps.fixed_limits()?;
-        frontend::check(plan, &steps)?;
-        let bootstrap = bootstrap_config_of(plan.shape.seed, cluster, &steps)?;
-        let config = config_of(&plan.shape, &steps)?;
-        let keys = Keys::from_plan(plan, &steps, &bootstrap)?;
-        let mut cx = Context::new(&Arc::new(plan.clone()), &steps, keys);
+        plan.strict.iter().try_for_each(|name| Exemption::parse_strict(name).map(drop))?;
+        plan.fixed_limits()?;
+        frontend::check(plan)?;
+        let bootstrap = bootstrap_config_of(plan)?;
+        let config = config_of(plan)?;
+        let keys = Keys::from_plan(plan, &bootstrap)?;
+        let mut cx = Context::new(&Arc::new(plan.clone()), keys);
         let mut world = Self {
-            clients: Clients::new(&cx, &steps),
+            clients: Clients::new(&cx),
             service: ConfigService::new(&cx, &bootstrap),
-            hosts: Hosts::new(&mut cx, &steps, bootstrap, config),
+            hosts: Hosts::new(&mut cx, plan, bootstrap, config),
             faults: Faults::default(),
             phase: Phase::default(),
             backlog: None,
@@ -155,26 +154,25 @@ impl World {
             checkpoint_buffer: Vec::new(),
             cx,
         };
-        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, &steps)?;
+        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, plan)?;
         world.backlog = BacklogProbe::new(&world.cx, world.hosts.gc_delay);
         world.clients.scans.check(plan)?;
-        finalization::prepare(&mut world.cx, &mut world.hosts, &steps);
-        world.schedule_plan(&steps);
+        finalization::prepare(&mut world.cx, &mut world.hosts, plan);
+        world.schedule_plan();
         world.hosts.start_all(&mut world.cx);
         world.hosts.report_conditions(&mut world.cx);
         world.route_outputs();
         Ok(world)
     }
 
-    fn schedule_plan(&mut self, steps: &PlanSteps) {
+    fn schedule_plan(&mut self) {
         let Self { cx, clients, hosts, faults, service, .. } = self;
         clients.schedule(cx);
         frontend::schedule_next(cx);
         service.schedule(cx);
         (0..cx.plan.faults.len()).for_each(|fault| faults.schedule(cx, fault));
         cx.schedule_at(cx.plan.shape.phases.heal_at, 0, Event::Heal);
-        if heartbeats::needs_heartbeats(&cx.plan, steps) || hosts.triggers.iter().any(|trigger| trigger.fault.is_some())
-        {
+        if heartbeats::needs_heartbeats(&cx.plan) || hosts.triggers.iter().any(|trigger| trigger.fault.is_some()) {
             cx.schedule_at(0, 0, Event::CheckReachability { count: 0 });
         }
     }

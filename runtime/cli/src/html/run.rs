@@ -8,7 +8,6 @@ use quorate_sim::causality::CausalAnalysis;
 use quorate_sim::internal::fault_periods;
 use quorate_sim::{Action, Ending, OpRecord, Plan, Report};
 use quorate_traces::MessageName;
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use serde_json::{Value, json};
@@ -50,10 +49,9 @@ pub(crate) struct RunPage<'a> {
 impl RunPage<'_> {
     /// Renders the complete page.
     pub(crate) fn html(&self) -> Result<String, String> {
-        let steps = PlanSteps::decode(&self.plan.directives);
-        let body = application::html(self.plan, self.report, &steps.application, self.bytes_max / 4)
+        let body = application::html(self.plan, self.report, &self.plan.application, self.bytes_max / 4)
             + include_str!("run.html");
-        let faults = self.faults(steps.frontend.is_some());
+        let faults = self.faults(self.plan.frontend.is_some());
         let page = |recording: &RunRecording, events, states| self.page((&body, &faults), recording, events, states);
 
         let recording = record(

@@ -9,7 +9,6 @@ use quorate_core::types::id::NodeId;
 use quorate_sim::internal::fault_periods;
 use quorate_sim::{EventInfo, Plan, Session, StepReport};
 use quorate_traces::MessageName;
-use quorate_traces::internal::PlanSteps;
 use serde_json::{Value, json};
 
 use crate::shared::console::{Console, Format, ignore_broken_pipe};
@@ -156,7 +155,7 @@ fn client_events(plan: &Plan, from: u64) -> VecDeque<EventInfo> {
         events.push((fault.at, "begin", format!("begins: {}", fault.words)));
         events.push((fault.until, "finish", format!("ends: {}", fault.words)));
     }
-    for event in PlanSteps::decode(&plan.directives).application {
+    for event in &plan.application {
         let end = event.call().and_then(|call| call.end.as_ref()).map(|end| end.at);
         events.push((end.unwrap_or(event.at()), "application", event.to_string()));
     }

@@ -9,7 +9,6 @@ use quorate_sim::causality::analyze_causes;
 use quorate_sim::failure::{FailureContext, format_failure};
 use quorate_sim::internal::fault_periods;
 use quorate_sim::{Session, TimeTravel, VerdictWord, run};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::words::counted;
 
 use super::debugger::{RunPosition, seek_to};
@@ -79,7 +78,7 @@ impl Html {
             summary += &describe_causes(why, (plan.ops.len(), plan.faults.len()));
         }
         // The clients of such a run may notice a fault long after it, but its trace has only the faults that they need.
-        let has_frontend = PlanSteps::decode(&plan.directives).frontend.is_some();
+        let has_frontend = plan.frontend.is_some();
         let first_fault =
             fault_periods(&plan).first().filter(|_| has_frontend).map(|fault| RunPosition::Time(fault.at));
         let around = self.at.or(first_fault).map(|position| {

@@ -17,7 +17,6 @@ use quorate_sim::failure::{FailureContext, format_failure};
 use quorate_sim::internal::has_undecided_history;
 use quorate_sim::{Condition, EVENTS_MAX, EventInfo, Halt, Report, Session, TimeTravel, VerdictWord};
 use quorate_traces::PlanTrace;
-use quorate_traces::internal::PlanSteps;
 use serde_json::json;
 
 use super::UNDECIDED;
@@ -268,12 +267,12 @@ fn text(
         VerdictWord::Violation => "violation",
         VerdictWord::Unknown if stopped_early => "not checked: the run was stopped early",
         VerdictWord::Unknown if has_undecided_history(&report.audit) => UNDECIDED,
-        VerdictWord::Unknown if trace.is_some_and(|it| PlanSteps::decode(&it.plan.directives).frontend.is_some()) => {
+        VerdictWord::Unknown if trace.is_some_and(|it| it.plan.frontend.is_some()) => {
             "unknown: the nodes answer differently now, so run the test or the seed again"
         }
         VerdictWord::Unknown => "unknown",
     };
-    let directives = trace.map_or_default(|trace| match trace.plan.message_directives().count() {
+    let directives = trace.map_or_default(|trace| match trace.plan.directives.len() {
         0 => String::new(),
         count => format!(", {} of {count} directives matched", report.directives_matched),
     });

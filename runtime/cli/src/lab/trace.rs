@@ -347,15 +347,12 @@ impl Show {
                 rows.push((record.at, record.fault.to_string()));
             }
         }
-        rows.extend(plan.operator_steps().iter().map(|step| (step.at, step.to_string())));
-        for step in plan.workload_steps() {
-            rows.extend(step.time(plan).map(|at| (at, step.to_string())));
-        }
+        rows.extend(plan.steps().iter().filter_map(|step| Some((step.time(plan)?, step.to_string()))));
         rows.sort_by_key(|(at, _)| *at);
         for (at, message) in rows {
             line(format!("{:>12.6}s  {message}", at as f64 / 1e6));
         }
-        for directive in plan.message_directives() {
+        for directive in &plan.directives {
             line(format!("{}  {:?}", directive.message, directive.act));
         }
         if let Some(end) = end {

@@ -12,7 +12,6 @@ use quorate_sim::bisect::{Divergence, bisect};
 use quorate_sim::causality::{self, analyze_causes};
 use quorate_sim::internal::{describe_calls, describe_faults};
 use quorate_sim::{Plan, Session, VerdictWord, run};
-use quorate_traces::internal::PlanSteps;
 use serde_json::{Value, json};
 
 use super::sim::WallClockStopwatch;
@@ -50,9 +49,8 @@ impl Why {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", &self.file.output).check()?;
         let (plan, _) = self.selection.plan(&self.subject, console)?;
-        let steps = PlanSteps::decode(&plan.directives);
-        if steps.frontend.is_some() {
-            console.print(&self.file, &explain_recording(&plan, &steps, console.format)?)?;
+        if plan.frontend.is_some() {
+            console.print(&self.file, &explain_recording(&plan, console.format)?)?;
             return Ok(Exit::Violation);
         }
         let why = analyze_causes(&plan, &WallClockStopwatch::start(), self.time.as_millis() as u64);
@@ -75,11 +73,11 @@ fn nothing_to_explain(reason: &str) -> Failure {
 }
 
 /// Explains a run through the request path from its record. Without its clients, no changed run could be judged.
-fn explain_recording(plan: &Plan, steps: &PlanSteps, format: Format) -> Result<String, Failure> {
+fn explain_recording(plan: &Plan, format: Format) -> Result<String, Failure> {
     let report = run(plan);
     let reason = if report.verdict == VerdictWord::Unknown { DIVERGES } else { PASSES };
     let violation = report.first().ok_or_else(|| nothing_to_explain(reason))?;
-    let (faults, calls) = (describe_faults(plan), describe_calls(&steps.application));
+    let (faults, calls) = (describe_faults(plan), describe_calls(&plan.application));
     if format != Format::Text {
         let object = json!({
             "schema": "quorate.recorded-why/1", "property": violation.property.name(), "events": report.events,
@@ -128,14 +126,8 @@ pub(super) fn describe_causes(why: &causality::CausalAnalysis, totals: (usize, u
     section(format!("necessary operations, {} of {}", why.ops.len(), totals.0), ops.collect());
     let faults = why.faults.iter().map(|record| format!("{}  {}", seconds(record.at), record.fault));
     section(format!("necessary faults, {} of {}", why.faults.len(), totals.1), faults.collect());
-    if !why.directives.is_empty() {
-        let lines =
-            why.directives.iter().map(|directive| match (directive.operator_step(), directive.workload_step()) {
-                (Some(step), _) => step.to_string(),
-                (None, Some(step)) => step.to_string(),
-                (None, None) => format!("{}  {:?}", directive.message, directive.act),
-            });
-        section("necessary message directives".to_string(), lines.collect());
+    if !why.steps.is_empty() {
+        section("necessary steps and directives".to_string(), why.steps.iter().map(ToString::to_string).collect());
     }
     let messages =
         why.messages.iter().map(|(step, at, message)| format!("{}  event {step:<6} {message}", seconds(*at)));
@@ -163,7 +155,7 @@ fn object(why: &causality::CausalAnalysis) -> Value {
     let message = |(step, at, name): &(u64, u64, quorate_traces::MessageName)| json!({"step": step, "at": at, "m": name.to_string()});
     json!({
         "schema": "quorate.why/1", "property": why.property.name(), "events": why.events,
-        "operations": why.ops, "faults": why.faults, "directives": why.directives,
+        "operations": why.ops, "faults": why.faults, "directives": why.steps,
         "messages": why.messages.iter().map(message).collect::<Vec<_>>(),
         "inevitable_from": why.inevitable_from.map(|(step, at)| json!({"step": step, "at": at})),
         "out_of_time": why.out_of_time,

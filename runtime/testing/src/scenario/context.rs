@@ -6,7 +6,6 @@ use std::time::Duration;
 use quorate_server::config::Sections;
 use quorate_sim::internal::{CLIENTS_START, Exemption, Findings, Guarantee};
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 use tokio::time::sleep;
 
 use crate::sim::Sim;
@@ -87,6 +86,6 @@ impl Context {
     /// Counts a use of an exemption. Returns false if the plan has turned it off.
     pub(super) fn is_exempt(&self, exemption: Exemption) -> bool {
         self.findings.borrow_mut().exemptions.push(exemption);
-        PlanSteps::decode(&self.plan.directives).strict.iter().all(|name| name != exemption.name())
+        self.plan.strict.iter().all(|name| name != exemption.name())
     }
 }

@@ -49,8 +49,7 @@ use quorate_server::internal::FrontendLimits;
 use quorate_sim::internal::{Findings, Recording, add_cluster_changes, choose_limits};
 use quorate_sim::shrink::Shrunk;
 use quorate_sim::{GenerateOptions, Report, Stopwatch};
-use quorate_traces::internal::PlanSteps;
-use quorate_traces::{Plan, WorkloadStep};
+use quorate_traces::Plan;
 
 use crate::config::{ClusterConfig, member};
 use crate::random::{Purpose, Random};
@@ -64,10 +63,10 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     add_cluster_changes(SPAN, options, &mut plan);
     let mut random = Random::new(seed, Purpose::Limits);
     if random.below(2) == 0 {
-        plan.directives.push(WorkloadStep::ChainClientsMax(1 + random.below(3) as u16).into());
+        plan.chain_clients_max = Some(1 + random.below(3) as u16);
     }
     for n in (1..=plan.shape.cluster.nodes).map(NodeId).filter(|_| random.below(3) == 0) {
-        plan.directives.push(WorkloadStep::ValueLimit { n, bytes: sizes::LOW_LIMIT }.into());
+        plan.value_limits.push((n, sizes::LOW_LIMIT));
     }
     Plan { scenario: "resp".to_owned(), ..plan }
 }
@@ -119,13 +118,12 @@ fn run_clients(plan: &Plan) -> Result<Run, String> {
 /// Returns the settings of each front end. Some differ from the cluster's, as during a rolling change.
 fn node_sections(plan: &Plan) -> Vec<Sections> {
     let common = cluster(plan.shape.seed, None).sections;
-    let steps = PlanSteps::decode(&plan.directives);
     let mut random = Random::new(plan.shape.seed, Purpose::NodeSettings);
     let of_node = |node| {
         let mut sections = common.clone();
         sections.redis.ordered_pipelines ^= random.below(8) == 0;
         sections.redis.non_atomic_multi ^= random.below(4) == 0;
-        if let Some(bytes) = steps.value_limit(NodeId(node)) {
+        if let Some(bytes) = plan.value_limit(NodeId(node)) {
             sections.storage.max_value = Size(bytes as u64);
         }
         sections

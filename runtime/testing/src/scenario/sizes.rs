@@ -6,7 +6,6 @@
 use quorate_client::internal::connection::Reply;
 use quorate_core::types::id::NodeId;
 use quorate_sim::internal::Guarantee::{CommandEffect, CommandService};
-use quorate_traces::internal::PlanSteps;
 
 use super::connection::{Command, Connection, Outcome, TOO_LARGE, command, eval, integer, items};
 use super::context::{CheckResult, Context};
@@ -18,7 +17,6 @@ const VALUE_BYTES: usize = 4_050;
 const SET: &str = "return redis.call('set', KEYS[1], ARGV[1])";
 
 pub(super) async fn run(cx: &Context) -> CheckResult {
-    let steps = PlanSteps::decode(&cx.plan.directives);
     let mut writes = Vec::new();
     while cx.next_round().await {
         let key = format!("cas:size{}", cx.next_number());
@@ -30,7 +28,8 @@ pub(super) async fn run(cx: &Context) -> CheckResult {
         }
 
         let (_, coordinator) = answer.connection.expect("a connection has sent it");
-        let may_refuse = steps.value_limit(NodeId(coordinator)).is_some() || grows && !steps.value_limits.is_empty();
+        let may_refuse =
+            cx.plan.value_limit(NodeId(coordinator)).is_some() || grows && !cx.plan.value_limits.is_empty();
         cx.require(CommandService, may_refuse || !answer.is_refused_for(TOO_LARGE), || {
             format!("the limit of another node was applied: {answer}")
         })?;

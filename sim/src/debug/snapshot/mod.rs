@@ -5,10 +5,11 @@
 //! to the saved event and compares digests, so the simulator's types can change without a new format.
 //!
 //! ```text
-//! "QSNAP" 00 00 02 | xxh3 of the rest: u64 | header length: u64 | header | state       (integers are little-endian)
+//! "QSNAP" 00 00 03 | xxh3 of the rest: u64 | header length: u64 | header | state       (integers are little-endian)
 //! ```
 
 mod format1;
+mod format2;
 
 use super::edit::{EditAt, original_plan};
 use super::session::Session;
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use xxhash_rust::xxh3::xxh3_64;
 
-const MAGIC: &[u8; 8] = b"QSNAP\x00\x00\x02";
+const MAGIC: &[u8; 8] = b"QSNAP\x00\x00\x03";
 
 /// The reason why a snapshot cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,17 +122,27 @@ fn encode(header: &[u8], state: &[u8]) -> Vec<u8> {
     [&MAGIC[..], &xxh3_64(&body).to_le_bytes(), &body].concat()
 }
 
-/// Splits a snapshot into its header and its state. The state of format 1 is never usable.
+/// Splits a snapshot into its header and its state. The state of an earlier format is never usable.
 fn parse(bytes: &[u8]) -> Result<(Header, Option<&[u8]>), SnapshotError> {
+    if let Some(rest) = bytes.strip_prefix(format1::MAGIC) {
+        return Ok((format2::convert(format1::read_header(rest)?)?, None));
+    }
+    if let Some(rest) = bytes.strip_prefix(format2::MAGIC) {
+        let (header, _) = split(rest)?;
+        return Ok((format2::convert(header)?, None));
+    }
+    let (header, state) = split(bytes.strip_prefix(MAGIC).ok_or(SnapshotError::Format)?)?;
+    Ok((header, Some(state)))
+}
+
+/// Splits the bytes that follow the magic number.
+fn split(bytes: &[u8]) -> Result<(Header, &[u8]), SnapshotError> {
     #[derive(Deserialize)]
     struct Writer {
         core: String,
     }
 
-    if let Some(rest) = bytes.strip_prefix(format1::MAGIC) {
-        return Ok((format1::read_header(rest)?, None));
-    }
-    let body = verify_checksum(bytes.strip_prefix(MAGIC).ok_or(SnapshotError::Format)?)?;
+    let body = verify_checksum(bytes)?;
     let (length, rest) = body.split_first_chunk().ok_or(SnapshotError::Damaged)?;
     let length = usize::try_from(u64::from_le_bytes(*length)).map_err(|_| SnapshotError::Damaged)?;
     let (header, state) = rest.split_at_checked(length).ok_or(SnapshotError::Damaged)?;
@@ -140,7 +151,7 @@ fn parse(bytes: &[u8]) -> Result<(Header, Option<&[u8]>), SnapshotError> {
         Ok(Writer { core }) => SnapshotError::OtherBuild { core },
         Err(_) => SnapshotError::Damaged,
     })?;
-    Ok((header, Some(state)))
+    Ok((header, state))
 }
 
 /// Returns the bytes after a leading checksum, if it matches them.
@@ -224,6 +235,43 @@ mod tests {
     fn unknown_edit_is_refused_with_the_name_of_the_build() {
         let bytes = snapshot_with(|header| header["edits"] = json!([{"event": 5, "edit": "added-in-a-later-build"}]));
         assert_eq!(Session::resume(&bytes, "new").err(), Some(SnapshotError::OtherBuild { core: "old".into() }));
+    }
+
+    /// Returns a snapshot of format 2 whose plan has these steps, and a directive for a message.
+    fn format2_snapshot(steps: &[&str]) -> Vec<u8> {
+        let encoded = steps.iter().map(|step| json!({"m": format!("n0>n0/{step}#0"), "act": "deliver"}));
+        let directives: Value = encoded.chain([json!({"m": "n1>n2/Store#1", "act": "drop"})]).collect();
+        let mut bytes = snapshot_with(|header| {
+            let plan = header["plan"].as_object_mut().unwrap();
+            plan.retain(|field, _| field != "operator" && field != "workload");
+            plan["directives"] = directives;
+        });
+        bytes[..MAGIC.len()].copy_from_slice(format2::MAGIC);
+        bytes
+    }
+
+    #[test]
+    fn steps_of_format_2_move_to_their_fields() {
+        let steps = [
+            r#"{"at":9,"operator":"resume"}"#,
+            r#"{"gc":{"delay":7}}"#,
+            r#"{"strict":"a\u0023b"}"#,
+            r#"{"gc":{"delay":8}}"#,
+            r#"{"at":2,"operator":"pause"}"#,
+        ];
+        let (Header { plan, .. }, _) = parse(&format2_snapshot(&steps)).unwrap();
+        assert_eq!(plan.operator.iter().map(|step| step.at).collect::<Vec<_>>(), [2, 9]);
+        assert_eq!(plan.gc_delay, Some(7), "the first setting applies");
+        assert_eq!(plan.strict, ["a#b"]);
+        assert_eq!(plan.directives.len(), 1);
+    }
+
+    #[test]
+    fn unknown_step_is_refused_with_the_name_of_the_build() {
+        let in_format3 = snapshot_with(|header| header["plan"]["workload"] = json!([{"unknown": {}}]));
+        for bytes in [format2_snapshot(&[r#"{"unknown":{}}"#]), in_format3] {
+            assert_eq!(parse(&bytes).err(), Some(SnapshotError::OtherBuild { core: "old".into() }));
+        }
     }
 
     #[test]

@@ -17,9 +17,7 @@ use super::{GenerateOptions, operations, realistic, sort_and_renumber_ops};
 use crate::rng::Stream;
 use quorate_core::io::message::{ChainKind, HintKind, Kind, ReplicaReplyKind};
 use quorate_core::types::id::NodeId;
-use quorate_traces::{
-    ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, OperatorAction, OperatorStep, Plan, WorkloadStep,
-};
+use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, OperatorAction, OperatorStep, Plan};
 use races::Race;
 
 /// With this election timeout, the fixed 30 s after which a voter is replaced are shorter than a long incident.
@@ -221,7 +219,7 @@ impl Series<'_> {
     fn choose_mechanisms(&mut self) {
         if !self.rng.one_in(4) {
             let down_after = self.rng.log_uniform(self.election / 2, 4 * self.election);
-            self.plan.directives.push(WorkloadStep::DownAfter(down_after).into());
+            self.plan.down_after = Some(down_after);
         }
         if self.rng.one_in(4) {
             // Messages then arrive again after the replicas have changed.
@@ -229,7 +227,7 @@ impl Series<'_> {
             self.add_fault(self.edges[0], Fault::Replay { per_million: 200_000, within: 12 * self.election, until });
         }
 
-        if !self.plan.operator_steps().is_empty() {
+        if !self.plan.operator.is_empty() {
             return;
         }
         if !self.race.needs_repair() && self.rng.one_in(3) {
@@ -255,7 +253,8 @@ impl Series<'_> {
     }
 
     fn add_command(&mut self, at: u64, action: OperatorAction) {
-        self.plan.directives.push(OperatorStep::new(at, action).into());
+        self.plan.operator.push(OperatorStep::new(at, action));
+        self.plan.operator.sort_by_key(|step| step.at);
     }
 
     fn lose_messages(&mut self, kind: Kind, at: u64, until: u64) {

@@ -5,7 +5,7 @@ use crate::generate::GenerateOptions;
 use crate::generate::topology::GeneratedShape;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
-use quorate_traces::{Level, OperatorAction as Action, Plan, WorkloadStep};
+use quorate_traces::{Level, OperatorAction as Action, Plan};
 
 pub(in crate::generate) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
     let has_three_machines = |generated: &GeneratedShape| generated.shape.cluster.machines() >= 3;
@@ -23,7 +23,8 @@ pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     }
     // With fewer than three replicas at first, the oracles could not tell the other levels apart.
     plan.ops.iter_mut().for_each(|op| op.level = Level::Keyspace);
-    plan.directives.extend([WorkloadStep::Version4 { at: 0 }, WorkloadStep::DefaultCounts {}].map(Into::into));
+    plan.version4_at = Some(0);
+    plan.has_default_counts = true;
 
     let joins: Vec<(u32, u64)> = (cluster.nodes + 1..).zip(cluster.joins.clone()).collect();
     let mut script = Script { plan, rng, election, steps: Vec::new() };

@@ -11,7 +11,6 @@ use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
     Fault, FaultRecord, KeyspacePlan, Op, OpKind, OperatorAction as Action, Transition, TriggerPlan, TriggeredFault,
-    WorkloadStep,
 };
 
 /// The start of the first cycle and the length of each, in election timeouts.
@@ -124,7 +123,7 @@ impl Script<'_> {
         for (skip, fault) in [(8, TriggeredFault::Partition), (12, TriggeredFault::Crash)] {
             let mut trigger = TriggerPlan::new(Transition::Acknowledgement, 0);
             (trigger.skip, trigger.fault) = (skip, Some((fault, 3 * self.election as u32)));
-            self.plan.directives.push(WorkloadStep::Trigger(trigger).into());
+            self.plan.triggers.push(trigger);
         }
     }
 

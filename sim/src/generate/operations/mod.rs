@@ -106,9 +106,9 @@ struct Script<'a> {
 }
 
 impl Script<'_> {
-    fn finish(mut self) {
-        self.steps.sort_by_key(|step| step.at);
-        self.plan.directives.extend(self.steps.into_iter().map(Into::into));
+    fn finish(self) {
+        self.plan.operator.extend(self.steps);
+        self.plan.operator.sort_by_key(|step| step.at);
         self.plan.faults.sort_by_key(|record| record.at);
     }
 

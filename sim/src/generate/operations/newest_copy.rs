@@ -7,7 +7,6 @@ use crate::generate::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::Stream;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{Key, NodeId};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, OpKind, OperatorAction as Action, Plan};
 
@@ -58,8 +57,7 @@ pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
 
 /// Returns a chain key that the plan writes to, and the initial members of its chain.
 fn written_chain(plan: &Plan) -> Option<(Blob, [NodeId; 3])> {
-    let steps = PlanSteps::decode(&plan.directives);
-    let bootstrap = bootstrap_config_of(plan.shape.seed, &plan.shape.cluster, &steps).expect("the shape is valid");
+    let bootstrap = bootstrap_config_of(plan).expect("the shape is valid");
     let cluster = ClusterState::bootstrapped(bootstrap);
 
     let writes = plan.ops.iter().filter(|op| op.what != OpKind::Get);

@@ -12,7 +12,7 @@ use crate::generate::{GenerateOptions, outages, sockets};
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{ConnectionFault, Connections, TaskFault, TaskFaultKind};
-use quorate_traces::{Fault, FaultKind, FaultRecord, Plan, WorkloadStep};
+use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
 /// The draws after which the allowed kinds of faults count as impossible in this cluster.
 const DRAWS_MAX: usize = 64;
@@ -57,7 +57,7 @@ pub fn add_application_faults(plan: &mut Plan, options: &GenerateOptions, target
     if targets.is_empty() {
         return;
     }
-    let (rng, steps) = (Stream::new(plan.shape.seed, Purpose::Realistic, 6), plan.directives.len());
+    let (rng, steps) = (Stream::new(plan.shape.seed, Purpose::Realistic, 6), plan.steps().len());
     let mut generator = Generator { plan, options, targets, rng };
     for _ in 0..DRAWS_MAX {
         generator.add_cluster_faults();
@@ -65,7 +65,7 @@ pub fn add_application_faults(plan: &mut Plan, options: &GenerateOptions, target
         generator.add_task_faults();
         generator.add_cluster_change(tolerance);
         generator.add_clock_step();
-        if !generator.plan.faults.is_empty() || generator.plan.directives.len() > steps {
+        if !generator.plan.faults.is_empty() || generator.plan.steps().len() > steps {
             break;
         }
     }
@@ -98,7 +98,8 @@ impl<'a> Generator<'a> {
             let (node, machine) = (Connections::Node(target.node), Connections::Machine(target.machine));
             let of = self.rng.pick(&[Connections::All, node, node, machine, machine]);
             let kind = connection_fault_kind(&mut self.rng);
-            self.add_step(until, WorkloadStep::ConnectionFault(ConnectionFault { at, until, of, kind }));
+            self.plan.connection_faults.push(ConnectionFault { at, until, of, kind });
+            self.heal_after(until);
         }
     }
 
@@ -118,8 +119,8 @@ impl<'a> Generator<'a> {
                 false => (TaskFaultKind::Kill, FaultKind::Crash, duration(rng)),
             };
             if self.options.allows(needed) {
-                let fault = TaskFault { at, until: at + length, task: task.clone(), kind };
-                self.add_step(fault.until, WorkloadStep::TaskFault(fault));
+                self.plan.task_faults.push(TaskFault { at, until: at + length, task: task.clone(), kind });
+                self.heal_after(at + length);
             }
         }
     }
@@ -172,11 +173,6 @@ impl<'a> Generator<'a> {
 
     fn add(&mut self, at: u64, until: u64, fault: Fault) {
         self.plan.faults.push(FaultRecord { at, fault });
-        self.heal_after(until);
-    }
-
-    fn add_step(&mut self, until: u64, step: WorkloadStep) {
-        self.plan.directives.push(step.into());
         self.heal_after(until);
     }
 

@@ -4,14 +4,14 @@
 //! slow syncs, a few requests per second therefore weigh as much as thousands on a server.
 
 use super::faults::START;
-use super::{MS, REALISTIC, SECOND, Theme, put, shape};
+use super::{MS, SECOND, Theme, empty_plan, put, shape};
 use crate::generate::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{Cluster, KeyspacePlan, Latency, Op, OpKind, Plan, Ttl, WorkloadStep};
+use quorate_traces::{Cluster, KeyspacePlan, Latency, Op, OpKind, Plan, Ttl};
 
 /// One default seed in this many has churn.
 const ONE_IN: u64 = 128;
@@ -37,14 +37,10 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     shape.disk.sync = Latency::Uniform { min: SYNC * 9 / 10, max: SYNC };
     shape.phases.heal_at = START + STEADY_KEYS * STEADY_INTERVAL + SECOND;
 
-    let steps = [
-        WorkloadStep::Realistic(RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 }),
-        WorkloadStep::Version4 { at: 0 },
-        WorkloadStep::ChainMembersMin(quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT),
-        WorkloadStep::Gc { delay: rng.pick(&[100 * MS, 500 * MS]) },
-    ];
-    let directives = steps.map(Into::into).into();
-    let mut plan = Plan { scenario: REALISTIC.to_owned(), shape, ops: ops(rng), faults: Vec::new(), directives };
+    let mut plan = empty_plan(shape, RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 });
+    plan.chain_members_min = Some(quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT);
+    plan.gc_delay = Some(rng.pick(&[100 * MS, 500 * MS]));
+    plan.ops = ops(rng);
     sort_and_renumber_ops(&mut plan);
     plan
 }

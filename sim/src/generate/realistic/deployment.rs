@@ -16,7 +16,7 @@ use quorate_core::types::keyspace::{Keyspace, Mode, Regional};
 use quorate_core::types::time::Duration;
 use quorate_traces::internal::{ExperimentPlan, FrontendPlan, LayoutPlan, MemberPlan, RealisticPlan};
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, Cluster, FaultKind, KeyspacePlan, Latency, Level, Plan, WorkloadStep};
+use quorate_traces::{ClockPlan, Cluster, FaultKind, KeyspacePlan, Latency, Level, Plan};
 
 /// The scenario name in the traces of these runs.
 const SCENARIO: &str = "config";
@@ -191,7 +191,7 @@ impl Deployment {
         let settings = RealisticPlan { region_bandwidth: 12_500_000, down_after: self.down_after };
         let mut plan = self.empty_plan(seed, (settings, self.layout.clone()), options, rng);
         plan.shape.cluster.partitions = rng.pick(&[4, 4, 16]);
-        plan.directives.push(WorkloadStep::Frontend(FrontendPlan { levels: self.levels.clone(), end: None }).into());
+        plan.frontend = Some(FrontendPlan { levels: self.levels.clone(), end: None });
 
         frontend::add_faults(span, options, &mut plan, rng);
         outages::add_hang_step(&mut plan);
@@ -213,7 +213,7 @@ impl Deployment {
         (net.latency, net.client_latency) = (around(round_trip / 2), around(round_trip / 2));
         (net.region_penalty, disk.write, disk.sync) = (region_penalty, around(0), around(sync));
         plan.shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
-        plan.directives.push(WorkloadStep::Experiment(experiment).into());
+        plan.experiment = Some(experiment);
         plan
     }
 
@@ -228,10 +228,12 @@ impl Deployment {
         shape.timeouts = timeouts(&self.config, options);
         let slowest = [shape.timeouts.request, shape.timeouts.election, shape.timeouts.probe, shape.timeouts.repair];
         shape.phases.live_within = shape.phases.live_within.max(slowest.into_iter().max().map(|it| 100 * it));
-        let steps = [WorkloadStep::Realistic(settings), WorkloadStep::Version4 { at: 0 }, WorkloadStep::Layout(layout)];
-        let minimum = (self.chain_members_min > 1).then_some(WorkloadStep::ChainMembersMin(self.chain_members_min));
-        let directives = steps.into_iter().chain(minimum).map(Into::into).collect();
-        Plan { scenario: SCENARIO.to_owned(), shape, ops: Vec::new(), faults: Vec::new(), directives }
+        Plan {
+            scenario: SCENARIO.to_owned(),
+            layout: Some(layout),
+            chain_members_min: (self.chain_members_min > 1).then_some(self.chain_members_min),
+            ..super::empty_plan(shape, settings)
+        }
     }
 }
 

@@ -9,8 +9,8 @@ use super::faults::{START, crash};
 use crate::layout::Layout;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{LayoutPlan, MemberPlan, PlanSteps};
-use quorate_traces::{Fault, FaultRecord, Plan, WorkloadStep};
+use quorate_traces::internal::{LayoutPlan, MemberPlan};
+use quorate_traces::{Fault, FaultRecord, Plan};
 
 /// Puts the machines into zones and hosts of uneven sizes. Each stays in its region.
 pub(crate) fn add_layout(plan: &mut Plan, rng: &mut Stream) {
@@ -29,14 +29,14 @@ pub(crate) fn add_layout(plan: &mut Plan, rng: &mut Stream) {
     };
     let members = (0..cluster.machines()).map(member).collect();
     let regions = (0..cluster.regions).map(|region| region.to_string()).collect();
-    plan.directives.push(WorkloadStep::Layout(LayoutPlan { regions, members, penalties: Vec::new() }).into());
+    plan.layout = Some(LayoutPlan { regions, members, penalties: Vec::new() });
 }
 
 /// Adds the layout and the faults, and sets the time at which they heal. Returns the nodes that the first outage spares.
 pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
     add_layout(plan, rng);
     let cluster = plan.shape.cluster.clone();
-    let layout = Layout::of(&cluster, &PlanSteps::decode(&plan.directives));
+    let layout = Layout::of(plan);
     let all: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
     let split = |level: usize, one: NodeId| -> (Vec<NodeId>, Vec<NodeId>) {
         let domain = |node: NodeId| layout.domains(node.0 as usize - 1)[level];

@@ -6,7 +6,7 @@ use crate::layout::Layout;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
-use quorate_traces::internal::{PlanSteps, RealisticPlan};
+use quorate_traces::internal::RealisticPlan;
 use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan};
 
 /// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.
@@ -89,8 +89,7 @@ const INCIDENTS: [Incident; 12] = [
 /// Adds the faults and sets the time at which they heal. Returns the nodes that most clients should use.
 pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
     let cluster = plan.shape.cluster.clone();
-    let steps = PlanSteps::decode(&plan.directives);
-    let layout = Layout::of(&cluster, &steps);
+    let layout = Layout::of(plan);
     let subjects = Subjects::choose(theme, &cluster, &layout, rng);
     let Subjects { one, target, ref neighbours, .. } = subjects;
     let mut incidents = choose_incidents(theme, rng);
@@ -99,7 +98,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
         matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
     };
     // An operator's own cluster may allow chains of one.
-    let has_minimum = plan.scenario == REALISTIC || steps.chain_members_min > Some(1);
+    let has_minimum = plan.scenario == REALISTIC || plan.chain_members_min > Some(1);
     let survives =
         |keyspace: &KeyspacePlan| survives_lost_disk(keyspace) && (keyspace.mode != Mode::Chain || has_minimum);
     incidents.retain(|incident| cluster.keyspaces.iter().any(survives) || !loses_disk(incident));

@@ -9,7 +9,7 @@ use crate::generate::GenerateOptions;
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, MemberPlan};
-use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan, WorkloadStep};
+use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 
 /// The time at which the clients start.
 pub const CLIENTS_START: u64 = START;
@@ -32,7 +32,7 @@ pub(super) fn add_faults(span: u64, options: &GenerateOptions, plan: &mut Plan, 
         let fault = connection_fault(cluster, span, rng);
         if options.allows(FaultKind::ClientGone) {
             heal_at = heal_at.max(fault.until);
-            plan.directives.push(WorkloadStep::ConnectionFault(fault).into());
+            plan.connection_faults.push(fault);
         }
     }
 
@@ -51,9 +51,9 @@ pub(super) fn add_faults(span: u64, options: &GenerateOptions, plan: &mut Plan, 
 /// and partitions that divide the clients too. It also turns on the oracles on the nodes.
 pub fn add_cluster_changes(span: u64, options: &GenerateOptions, plan: &mut Plan) {
     let rng = &mut Stream::new(plan.shape.seed, Purpose::Realistic, 4);
-    plan.directives.push(WorkloadStep::NodeOracles {}.into());
+    plan.has_node_oracles = true;
     if rng.one_in(2) {
-        plan.directives.push(WorkloadStep::Gc { delay: rng.pick(&[SECOND, 3 * SECOND]) }.into());
+        plan.gc_delay = Some(rng.pick(&[SECOND, 3 * SECOND]));
     }
     if options.allows(FaultKind::ClientGone) {
         divide_clients(plan, rng);
@@ -76,7 +76,7 @@ pub fn add_cluster_changes(span: u64, options: &GenerateOptions, plan: &mut Plan
 
 /// With a lower minimum, a chain that faults have shortened may acknowledge a write on one disk alone.
 pub(super) fn chains_keep_two_copies(plan: &Plan) -> bool {
-    plan.workload_steps().any(|step| matches!(step, WorkloadStep::ChainMembersMin(2..)))
+    plan.chain_members_min > Some(1)
 }
 
 /// Puts each machine of the clients on one side of some partitions. Its packets to the other side wait, as in TCP.
@@ -90,7 +90,7 @@ fn divide_clients(plan: &mut Plan, rng: &mut Stream) {
             for node in rng.pick(&[a, b]) {
                 let stall = |kind| ConnectionFault { at: *at, until, of: Connections::Between(machine, *node), kind };
                 let stalls = [ConnectionFaultKind::StallRequests, ConnectionFaultKind::StallReplies].map(stall);
-                plan.directives.extend(stalls.map(|fault| WorkloadStep::ConnectionFault(fault).into()));
+                plan.connection_faults.extend(stalls);
             }
         }
     }
@@ -107,12 +107,9 @@ pub(super) fn change_members(at: u64, leaver: Option<NodeId>, plan: &mut Plan) {
     shape.clocks.push(shape.clocks[0]);
     shape.phases.heal_at = shape.phases.heal_at.max(at + 1);
 
-    for directive in &mut plan.directives {
-        if let Some(WorkloadStep::Layout(mut layout)) = directive.workload_step() {
-            let name = format!("n{}", shape.cluster.machines());
-            layout.members.push(MemberPlan { name, ..layout.members[0].clone() });
-            *directive = WorkloadStep::Layout(layout).into();
-        }
+    if let Some(layout) = &mut plan.layout {
+        let name = format!("n{}", shape.cluster.machines());
+        layout.members.push(MemberPlan { name, ..layout.members[0].clone() });
     }
 }
 
@@ -129,11 +126,8 @@ pub fn without_member_change(plan: &Plan) -> Option<Plan> {
     service.moves_nothing = true;
     service.told_after.pop();
     shape.clocks.pop();
-    for directive in &mut smaller.directives {
-        if let Some(WorkloadStep::Layout(mut layout)) = directive.workload_step() {
-            layout.members.pop();
-            *directive = WorkloadStep::Layout(layout).into();
-        }
+    if let Some(layout) = &mut smaller.layout {
+        layout.members.pop();
     }
     Some(smaller)
 }

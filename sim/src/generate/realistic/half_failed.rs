@@ -6,7 +6,7 @@
 use super::faults::{START, bad_disk, crash};
 use super::restore::DOWN_AFTER;
 use super::workload::random_op;
-use super::{MS, REALISTIC, SECOND, Theme, shape};
+use super::{MS, SECOND, Theme, empty_plan, shape};
 use crate::generate::outages::{self, HUNG_DISK_LATENCY};
 use crate::generate::{GenerateOptions, sockets, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
@@ -14,9 +14,7 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{
-    Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan, Ttl, WorkloadStep,
-};
+use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan, Ttl};
 
 /// One in this many of the default seeds that are not realistic otherwise.
 const ONE_IN: u64 = 6;
@@ -73,13 +71,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let pattern = rng.pick(&shares);
     let settings =
         RealisticPlan { region_bandwidth: 12_500_000, down_after: if pattern.restores() { DOWN_AFTER } else { 0 } };
-    let mut plan = Plan {
-        scenario: REALISTIC.to_owned(),
-        shape: shape(seed, Theme::RegionCut, cluster(pattern, rng), options, rng),
-        ops: Vec::new(),
-        faults: Vec::new(),
-        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()],
-    };
+    let mut plan = empty_plan(shape(seed, Theme::RegionCut, cluster(pattern, rng), options, rng), settings);
 
     let mut nodes: Vec<NodeId> = (1..=plan.shape.cluster.nodes).map(NodeId).collect();
     rng.shuffle(&mut nodes);

@@ -30,7 +30,7 @@ use quorate_core::types::time::Duration;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
-    Shape, Timeouts, WorkloadStep,
+    Shape, Timeouts,
 };
 use restore::has_restore;
 use suspend::has_suspended_reader;
@@ -171,13 +171,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         _ => 0,
     };
     let settings = RealisticPlan { region_bandwidth, down_after };
-    let mut plan = Plan {
-        scenario: REALISTIC.to_owned(),
-        shape: shape(seed, theme, cluster, options, rng),
-        ops: Vec::new(),
-        faults: Vec::new(),
-        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()],
-    };
+    let mut plan = empty_plan(shape(seed, theme, cluster, options, rng), settings);
     if theme == Theme::Transfer && region_bandwidth > THIN_BANDWIDTH {
         plan.shape.timeouts.hint_window_bytes = SMALL_WINDOW_BYTES;
     } else if theme == Theme::Transfer {
@@ -186,7 +180,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         plan.shape.cluster.partitions = 32;
     }
     if theme == Theme::Overflow {
-        plan.directives.push(WorkloadStep::SendQueue { bytes: rng.pick(&[4 << 10, 16 << 10]) }.into());
+        plan.send_queue_bytes = Some(rng.pick(&[4 << 10, 16 << 10]));
     }
     let rng = &mut Stream::new(seed, Purpose::Realistic, 2);
     let focus = match theme {
@@ -220,8 +214,12 @@ fn default_cluster_plan(seed: u64, options: &GenerateOptions, rng: &mut Stream) 
     shape.timeouts = timeouts(&server_defaults(false), options);
 
     let settings = RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 };
-    let directives = vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()];
-    Plan { scenario: REALISTIC.to_owned(), shape, ops: Vec::new(), faults: Vec::new(), directives }
+    empty_plan(shape, settings)
+}
+
+/// Returns a realistic plan without requests or faults, whose cluster finalizes the newest version at once.
+fn empty_plan(shape: Shape, settings: RealisticPlan) -> Plan {
+    Plan { realistic: Some(settings), version4_at: Some(0), ..Plan::new(REALISTIC, shape) }
 }
 
 fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stream) -> Cluster {

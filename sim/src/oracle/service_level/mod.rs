@@ -3,7 +3,7 @@
 //!
 //! A node that refuses everything is safe, so the safety oracles cannot see this. The bounds are those of the manual's
 //! page on consistency. They hold for the server's default settings, and so apply to plans with
-//! [`quorate_traces::WorkloadStep::Realistic`], until their faults heal. A fault of unknown effect is charged to the nodes
+//! [`quorate_traces::Plan::realistic`], until their faults heal. A fault of unknown effect is charged to the nodes
 //! that it touches, and the others owe what they would if those were dead.
 //!
 //! | file | contents |
@@ -59,7 +59,7 @@ use quorate_core::io::effect::Outcome;
 use quorate_core::io::message::{Body, ChainMessage, HintMessage, RepairMessage, ReplicaReply};
 use quorate_core::types::config::server_defaults;
 use quorate_core::types::keyspace::Need;
-use quorate_traces::internal::{MessageDelays, PlanSteps};
+use quorate_traces::internal::MessageDelays;
 use quorate_traces::{Level, OpKind, Plan, Scheduler, Shape};
 use refutations::Refutations;
 use requests::{Duty, Request};
@@ -201,27 +201,27 @@ impl ServiceLevelOracle {
     }
 
     /// Returns `None` if the oracle does not apply to the plan.
-    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Option<Self> {
-        let (shape, settings) = (&plan.shape, steps.realistic?);
-        let is_predictable = steps.is_workload_only()
-            && (steps.slow_reads, steps.read_errors_per_million, steps.triggers.len()) == (None, None, 0)
-            && (steps.layout.is_none() || has_documented_timing(shape))
-            && steps.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
-            && steps.send_queue_bytes.is_none()
-            && steps.value_damage_per_million.is_none()
+    pub(super) fn new(plan: &Plan) -> Option<Self> {
+        let (shape, settings) = (&plan.shape, plan.realistic?);
+        let is_predictable = plan.is_workload_only()
+            && (plan.slow_reads, plan.read_errors_per_million, plan.triggers.len()) == (None, None, 0)
+            && (plan.layout.is_none() || has_documented_timing(shape))
+            && plan.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
+            && plan.send_queue_bytes.is_none()
+            && plan.value_damage_per_million.is_none()
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;
         let mut progress = Progress::default();
-        progress.down_after = steps.down_after();
+        progress.down_after = plan.effective_down_after();
         Some(Self {
             heal_at: shape.phases.heal_at,
-            has_gc: steps.gc_delay.is_some(),
+            has_gc: plan.gc_delay.is_some(),
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
             conditions: Conditions::new(
                 plan,
-                Layout::of(&shape.cluster, steps),
+                Layout::of(plan),
                 settings.region_bandwidth,
-                steps.chain_members_min.unwrap_or(1),
+                plan.chain_members_min.unwrap_or(1),
             )
             .filter(|_| is_predictable)?,
             clocks: ClockHistory::default(),

@@ -71,7 +71,7 @@ mod tests {
         let options = GenerateOptions { faults: Vec::new(), ops: Some(400), ..GenerateOptions::of(Scenario::Chains) };
         let mut plan = generate(0, &options);
         // A key with TTLs or transactions is checked against the chain's log instead.
-        plan.directives.clear();
+        plan.remove_steps(0..plan.steps().len());
         plan.ops.retain(|op| op.lasts.is_none() && op.what != OpKind::Expire);
         let key = plan.ops.iter().find(|op| op.key.0.starts_with(b"cas/")).unwrap().key.clone();
         plan.ops.iter_mut().for_each(|op| op.key = key.clone());

@@ -30,7 +30,6 @@ use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::{CallId, NodeId};
 use quorate_core::types::keyspace::Versions;
 use quorate_core::types::version::{CausalContext, Summary, Version};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts, TransactionPlan};
 use request_ids::SentId;
 use requests::forged_version;
@@ -58,10 +57,10 @@ pub(crate) struct Clients {
     /// The plan's transactions, by operation number.
     #[serde(with = "crate::as_json")]
     transactions: Arc<BTreeMap<u32, TransactionPlan>>,
-    /// See [`quorate_traces::WorkloadStep::WrongIds`].
+    /// See [`quorate_traces::Plan::wrong_ids_every`].
     wrong_ids_every: Option<u32>,
     has_small_client_table: bool,
-    /// See [`quorate_traces::WorkloadStep::NewestReads`].
+    /// See [`quorate_traces::Plan::newest_reads_every`].
     newest_reads_every: Option<u32>,
     /// The think times of an experiment. `None` in other runs.
     think_times: Option<Vec<u64>>,
@@ -153,20 +152,20 @@ struct Progress {
 }
 
 impl Clients {
-    pub(crate) fn new(cx: &Context, steps: &PlanSteps) -> Self {
+    pub(crate) fn new(cx: &Context) -> Self {
         let plan: &Plan = &cx.plan;
         let count = plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0);
         let mut clients = vec![Client::default(); count as usize];
         plan.ops.iter().filter(|op| op.context).for_each(|op| clients[op.client as usize].sends_context = true);
         Self {
             clients,
-            wrong_ids_every: steps.wrong_ids_every,
-            has_small_client_table: steps.chain_clients_max.is_some(),
-            newest_reads_every: steps.newest_reads_every,
-            think_times: steps.experiment.as_ref().map(|it| it.think_times.clone()),
-            failover: steps.experiment.as_ref().and_then(|it| it.failover_time).map(Failover::new),
+            wrong_ids_every: plan.wrong_ids_every,
+            has_small_client_table: plan.chain_clients_max.is_some(),
+            newest_reads_every: plan.newest_reads_every,
+            think_times: plan.experiment.as_ref().map(|it| it.think_times.clone()),
+            failover: plan.experiment.as_ref().and_then(|it| it.failover_time).map(Failover::new),
             has_long_final_timeout: cx.allows_overload(),
-            transactions: Arc::new(steps.transactions.iter().map(|it| (it.of, it.clone())).collect()),
+            transactions: Arc::new(plan.transactions.iter().map(|it| (it.of, it.clone())).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
             timeout: plan.shape.timeouts.clone(),
@@ -177,7 +176,7 @@ impl Clients {
             op_keys: plan.ops.iter().map(|op| cx.keys.index_of(&op.key.0) as u32).collect(),
             progress: Table::filled(Progress::default(), plan.ops.len()),
             calls: Table::default(),
-            scans: Scans::new(plan, steps),
+            scans: Scans::new(plan),
         }
     }
 

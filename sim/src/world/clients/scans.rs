@@ -13,7 +13,6 @@ use quorate_core::io::effect::ClientResponse;
 use quorate_core::io::input::Request;
 use quorate_core::io::scan::{ScanCursor, ScanQuery};
 use quorate_core::types::id::{CallId, PartitionId};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Plan, ScanPlan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -44,9 +43,9 @@ struct Scan {
 }
 
 impl Scans {
-    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
+    pub(super) fn new(plan: &Plan) -> Self {
         let seed = Stream::new(plan.shape.seed, Purpose::Client, 1).next_u64();
-        Self { all: steps.scans.iter().map(|scan| Scan::new(scan.clone(), Some(FAILURES_MAX))).collect(), seed }
+        Self { all: plan.scans.iter().map(|scan| Scan::new(scan.clone(), Some(FAILURES_MAX))).collect(), seed }
     }
 
     /// Rejects scans that the plan's cluster cannot run.

@@ -23,7 +23,7 @@ use quorate_core::types::limits::Limits;
 use quorate_core::types::row::Row;
 use quorate_core::types::time::Duration;
 use quorate_core::{Effect, IdentityStatus, Node};
-use quorate_traces::internal::PlanSteps;
+use quorate_traces::Plan;
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -100,8 +100,8 @@ pub(crate) struct Host {
 }
 
 /// Returns the highest version that the builds of a plan support.
-pub(crate) fn newest_build(steps: &PlanSteps) -> ClusterVersion {
-    match (steps.version3_at, steps.version4_at) {
+pub(crate) fn newest_build(plan: &Plan) -> ClusterVersion {
+    match (plan.version3_at, plan.version4_at) {
         (_, Some(_)) => ClusterVersion(4),
         (Some(_), None) => ClusterVersion(3),
         (None, None) => ClusterVersion(2),

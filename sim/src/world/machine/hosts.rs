@@ -18,7 +18,7 @@ use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::Hlc;
 use quorate_core::{Effects, IdentityStatus};
-use quorate_traces::internal::PlanSteps;
+use quorate_traces::Plan;
 use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, Shape, TriggerPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -101,7 +101,7 @@ fn may_roll_back(faults: &[FaultRecord]) -> bool {
 
 impl Hosts {
     /// Creates the machines, all of them down, and a fault-free network.
-    pub(crate) fn new(cx: &mut Context, steps: &PlanSteps, bootstrap: BootstrapConfig, config: Config) -> Self {
+    pub(crate) fn new(cx: &mut Context, plan: &Plan, bootstrap: BootstrapConfig, config: Config) -> Self {
         // Such a run requires two reads to repair every replica.
         let checks_read_repair = cx.plan.shape.phases.last_reads == LastReads::OneNode;
         let has_partial_reads = !(checks_read_repair && cx.is_exempt(Exemption::SpareReplicas));
@@ -109,34 +109,27 @@ impl Hosts {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
         // GC needs the Raft log.
-        let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.timeouts.election > 0);
-        let down_after = Duration::from_micros(steps.down_after());
+        let gc_delay = plan.gc_delay.filter(|delay| *delay > 0 && shape.timeouts.election > 0);
+        let down_after = Duration::from_micros(plan.effective_down_after());
         // A node measures a slow disk until it recovers, so a run whose disks are always slow would never become idle.
         let slow_write = SLOW_WRITE_DEFAULT.max(Duration::from_micros(2 * longest_batch(shape)));
-        let chain_minimums: Vec<u8> = (1..=nodes).map(|id| steps.chain_minimum(NodeId(id))).collect();
+        let chain_minimums: Vec<u8> = (1..=nodes).map(|id| plan.chain_minimum(NodeId(id))).collect();
 
         Self {
             all: (0..nodes)
                 .map(|node| Host {
                     down_after,
-                    slow_write: steps.realistic.map(|_| slow_write),
+                    slow_write: plan.realistic.map(|_| slow_write),
                     chain_members_min: chain_minimums[node as usize],
-                    limits: steps.fixed_limits().expect("the plan has been checked"),
-                    value_bytes_max: steps.value_limit(NodeId(node + 1)),
+                    limits: plan.fixed_limits().expect("the plan has been checked"),
+                    value_bytes_max: plan.value_limit(NodeId(node + 1)),
                     has_partial_reads,
                     ..Host::new(shape, node, gc_delay)
                 })
                 .collect(),
-            network: Network::new(
-                seed,
-                nodes,
-                cx.layout.clone(),
-                &shape.net,
-                &shape.scheduler,
-                &steps.message_directives,
-            )
-            .with_connections(steps)
-            .with_delays(steps.experiment.as_ref().map(|it| it.delays.clone())),
+            network: Network::new(seed, nodes, cx.layout.clone(), &shape.net, &shape.scheduler, &plan.directives)
+                .with_connections(plan)
+                .with_delays(plan.experiment.as_ref().map(|it| it.delays.clone())),
             bootstrap,
             config,
             in_flight: InFlightCounts::default(),
@@ -150,14 +143,14 @@ impl Hosts {
             last_delayed_arrival: 0,
             effects: Effects::default(),
             admits_joiners: shape.service.is_some(),
-            miss_latency: steps.slow_reads,
-            read_errors: steps.read_errors_per_million.unwrap_or(0),
-            value_damage: steps.value_damage_per_million.unwrap_or(0),
-            has_operator: !steps.operator.is_empty(),
+            miss_latency: plan.slow_reads,
+            read_errors: plan.read_errors_per_million.unwrap_or(0),
+            value_damage: plan.value_damage_per_million.unwrap_or(0),
+            has_operator: !plan.operator.is_empty(),
             chain_minimums,
-            has_default_counts: steps.has_default_counts,
+            has_default_counts: plan.has_default_counts,
             gc_delay,
-            triggers: steps.triggers.clone(),
+            triggers: plan.triggers.clone(),
             recording: None,
         }
     }

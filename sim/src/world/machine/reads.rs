@@ -4,7 +4,7 @@
 //! row as of some moment between the submission and the completion, so the simulator chooses one of those two. A scan
 //! always runs on another thread, against a snapshot from its submission.
 //!
-//! Without a [`quorate_traces::WorkloadStep::SlowReads`] in the plan, everything completes at once.
+//! Without a [`quorate_traces::Plan::slow_reads`] in the plan, everything completes at once.
 
 use super::host::{PendingRead, Process, Running};
 use super::hosts::Hosts;

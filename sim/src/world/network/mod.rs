@@ -22,7 +22,8 @@ use crate::rng::{Purpose, SplitMix, Stream};
 use connections::SendQueue;
 use quorate_core::io::message::{Body, ChainMessage, OverlapMessage, ReplicaReply, ReplicaRequest};
 use quorate_core::wire::Priority;
-use quorate_traces::internal::{MessageDelays, PlanSteps};
+use quorate_traces::Plan;
+use quorate_traces::internal::MessageDelays;
 use quorate_traces::{Act, Directive, FaultKind, MessageName, NetworkPlan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -103,11 +104,11 @@ impl Network {
     }
 
     /// Models the links as the server's connections, as far as the plan asks for it.
-    pub(crate) fn with_connections(self, steps: &PlanSteps) -> Self {
+    pub(crate) fn with_connections(self, plan: &Plan) -> Self {
         Self {
-            region_bandwidth: steps.realistic.map(|it| it.region_bandwidth),
-            send_queue_bytes: steps.send_queue_bytes,
-            has_closing_sockets: steps.has_closing_sockets,
+            region_bandwidth: plan.realistic.map(|it| it.region_bandwidth),
+            send_queue_bytes: plan.send_queue_bytes,
+            has_closing_sockets: plan.has_closing_sockets,
             ..self
         }
     }

@@ -26,7 +26,7 @@ use quorate_core::operator::{Advice, Command, Obstacle, Outcome, Procedure, Surv
 use quorate_core::types::config::Config;
 use quorate_core::types::id::Epoch;
 use quorate_core::types::time::Instant;
-use quorate_traces::internal::PlanSteps;
+use quorate_traces::Plan;
 use quorate_traces::{OperatorAction, OperatorStep};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ struct RunningCommand {
 
 impl Operations {
     /// Returns the operator of a plan, if it has steps, and installs each machine's first build.
-    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts, plan: &PlanSteps) -> Result<Option<Self>, String> {
+    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts, plan: &Plan) -> Result<Option<Self>, String> {
         let steps = &plan.operator[..];
         if steps.is_empty() {
             return Ok(None);

@@ -20,7 +20,7 @@ use quorate_core::cluster::ClusterVersion;
 use quorate_core::cluster::availability::{failures_without, keyspace_health};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Versions;
-use quorate_traces::internal::{OutageKind, OutagePlan, PlanSteps};
+use quorate_traces::internal::{OutageKind, OutagePlan};
 use quorate_traces::{DiskFate, Level};
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +58,7 @@ impl Outage {
         {
             return None;
         }
-        let plans = PlanSteps::decode(&cx.plan.directives).outages;
+        let plans = cx.plan.outages.clone();
         Self::begin(cx, hosts, &plans, members)
     }
 

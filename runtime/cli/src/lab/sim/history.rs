@@ -4,7 +4,6 @@ use std::path::Path;
 
 use quorate_sim::internal::export_history;
 use quorate_sim::{Plan, Report};
-use quorate_traces::internal::PlanSteps;
 
 use crate::shared::console::{Console, create};
 use crate::shared::escape::escape;
@@ -14,7 +13,7 @@ use crate::shared::exit::{Exit, Failure, OrExit};
 const NAMES_MAX: usize = 3;
 
 pub(crate) fn write(file: &Path, plan: &Plan, report: &Report, console: &Console) -> Result<(), Failure> {
-    if PlanSteps::decode(&plan.directives).frontend.is_some() {
+    if plan.frontend.is_some() {
         return Err(Failure::usage("--history cannot express a run through the request path; nothing was written"));
     }
     let (history, left_out) = export_history(plan, report);

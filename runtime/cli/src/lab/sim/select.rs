@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_sim::generate::Scenario;
 use quorate_sim::internal::{Exemption, REALISTIC, REALISTIC_ABOUT, generate_realistic};
 use quorate_sim::{GenerateOptions, Plan, Session, generate};
-use quorate_traces::{FaultKind, PlanTrace, WorkloadStep};
+use quorate_traces::{FaultKind, PlanTrace};
 
 use super::own_cluster::{self, OwnCluster};
 use super::resp::{self, RespScenario};
@@ -228,7 +228,7 @@ impl Selection {
             Some(cluster) => cluster.deployment.generate(seed, &self.options()),
             None => self.scenario.generator()(seed, &self.options()),
         };
-        plan.directives.extend(self.strict.iter().map(|name| WorkloadStep::Strict(name.clone()).into()));
+        plan.strict.clone_from(&self.strict);
         plan
     }
 

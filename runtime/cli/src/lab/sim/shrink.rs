@@ -8,7 +8,6 @@ use clap::Args;
 use quorate_sim::failure::{FailureContext, format_failure, trace};
 use quorate_sim::shrink::shrink;
 use quorate_traces::Origin;
-use quorate_traces::internal::PlanSteps;
 use serde_json::json;
 
 use super::WallClockStopwatch;
@@ -52,7 +51,7 @@ impl Shrink {
             .clone()
             .unwrap_or_else(|| PathBuf::from("target/quorate/sim").join(format!("{name}.trace.jsonl")));
         Files::default().reads(self.subject.file()).writes("--output", [&file]).check()?;
-        let shrink: Shrinker = match PlanSteps::decode(&plan.directives).frontend {
+        let shrink: Shrinker = match plan.frontend {
             None => shrink,
             Some(_) if plan.scenario == resp::NAME => resp::scenario().map_err(Failure::usage)?.shrink,
             Some(_) => return Err(Failure::usage("only its test can shrink this trace; run that with QUORATE_REPLAY")),
