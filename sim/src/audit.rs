@@ -11,7 +11,7 @@
 
 use crate::exemption::{Exemption, ExemptionSet};
 use crate::generate::{GenerateOptions, Scenario};
-use crate::oracle::{Guarantee, Invariant, Property, RequestCounts, UNDETECTED_DISK_LOSS};
+use crate::oracle::{Property, RequestCounts, UNDETECTED_DISK_LOSS};
 use crate::pairs::PairCounts;
 use quorate_core::types::coverage::ALL_COVERAGE_POINTS;
 use quorate_core::types::limits::Limit;
@@ -97,9 +97,7 @@ pub struct Audit {
     checked: BTreeMap<Property, u64>,
     #[serde(default)]
     pub(crate) pairs: PairCounts,
-    /// The number of runs that tested each guarantee, and that used each exemption, by name.
-    #[serde(default)]
-    guarantees: BTreeMap<Cow<'static, str>, u64>,
+    /// The number of runs that used each exemption, by name.
     #[serde(default)]
     exemptions: BTreeMap<Cow<'static, str>, u64>,
     #[serde(default)]
@@ -113,7 +111,6 @@ impl Default for Audit {
             points: BTreeMap::new(),
             checked: BTreeMap::new(),
             pairs: PairCounts::default(),
-            guarantees: BTreeMap::new(),
             exemptions: BTreeMap::new(),
             requests: RequestCounts::default(),
         }
@@ -155,13 +152,8 @@ impl Audit {
         coverage.faults_by_role[role as usize] |= faults;
     }
 
-    pub(crate) fn record_checked(&mut self, invariants: impl Iterator<Item = Invariant>) {
-        for invariant in invariants {
-            self.checked.insert(invariant.property(), 1);
-            if let Invariant::Guarantee(guarantee) = invariant {
-                self.guarantees.insert(guarantee.name().into(), 1);
-            }
-        }
+    pub(crate) fn record_checked(&mut self, properties: impl Iterator<Item = Property>) {
+        self.checked.extend(properties.map(|property| (property, 1)));
     }
 
     pub(crate) fn record_exemptions(&mut self, used: ExemptionSet) {
@@ -183,9 +175,7 @@ impl Audit {
         self.pairs.add(&other.pairs);
         self.requests.all += other.requests.all;
         self.requests.with_deadline += other.requests.with_deadline;
-        for (own, added) in [(&mut self.guarantees, &other.guarantees), (&mut self.exemptions, &other.exemptions)] {
-            added.iter().for_each(|(name, runs)| *own.entry(name.clone()).or_default() += runs);
-        }
+        other.exemptions.iter().for_each(|(name, runs)| *self.exemptions.entry(name.clone()).or_default() += runs);
         other.checked.iter().for_each(|(property, runs)| *self.checked.entry(*property).or_default() += runs);
         for (point, added) in &other.points {
             let own = self.points.entry(point.clone()).or_default();
@@ -267,11 +257,6 @@ pub fn request_counts(audit: &Audit) -> RequestCounts {
 /// Returns each coverage point with the number of runs that reached it.
 pub fn coverage_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, u64)> + '_ {
     Audit::all_coverage_points().map(|point| (point, audit.points.get(point).map_or(0, |coverage| coverage.runs)))
-}
-
-/// Returns each guarantee with the number of runs that checked it.
-pub fn guarantee_counts(audit: &Audit) -> impl Iterator<Item = (Guarantee, u64)> + '_ {
-    Guarantee::ALL.iter().map(|it| (*it, audit.guarantees.get(it.name()).copied().unwrap_or(0)))
 }
 
 /// Returns each counted exemption with the number of runs that used it.

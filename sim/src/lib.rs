@@ -89,9 +89,7 @@ pub mod runner {
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::{
-        coverage_counts, exemption_counts, guarantee_counts, has_undecided_history, pair_counts, request_counts,
-    };
+    pub use crate::audit::{coverage_counts, exemption_counts, has_undecided_history, pair_counts, request_counts};
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::explain::calls::describe_calls;
@@ -104,7 +102,7 @@ pub mod internal {
     pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::live::{Findings, LiveProcess, LiveRun, Recording};
     pub use crate::measure::{Measurement, measure};
-    pub use crate::oracle::{Guarantee, RequestCounts};
+    pub use crate::oracle::RequestCounts;
     pub use crate::sweep::report::SweepReport;
     pub use crate::sweep::runner::{sweep_runs, sweep_with};
     pub use crate::world::Load;

@@ -4,7 +4,7 @@
 //! in any build, without the front ends and their clients.
 
 use crate::exemption::Exemption;
-use crate::oracle::{Guarantee, Invariant, Violation};
+use crate::oracle::{Property, Violation};
 use crate::report::Report;
 use crate::run::{build_report, catch_panic};
 use crate::world::frontend::schedule_next;
@@ -41,14 +41,14 @@ pub struct LiveProcess<'a> {
 /// What the clients of a run have found.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// The guarantees that they have tested.
-    pub checked: Vec<Guarantee>,
+    /// The properties that they have tested.
+    pub checked: Vec<Property>,
     /// The exemptions that have excused a failure.
     pub exemptions: Vec<Exemption>,
     /// The coverage points that the front ends have reached.
     pub coverage_points: Vec<&'static str>,
     /// The first violation.
-    pub violation: Option<(Guarantee, String)>,
+    pub violation: Option<(Property, String)>,
 }
 
 /// The inputs and the result of a finished run.
@@ -155,7 +155,7 @@ impl LiveRun {
         let at = self.world.cx.now;
         let plan = Arc::clone(&self.world.cx.plan);
         let calls = self.calls();
-        let violation = findings.violation.map(|(guarantee, message)| (guarantee.name().to_owned(), message));
+        let violation = findings.violation.map(|(property, message)| (property.name().to_owned(), message));
         let end = FrontendEnd { at, responses: calls.response_digest.value(), traffic, violation };
         Arc::make_mut(&mut calls.plan).end = Some(end);
         let recording = Recording { plan, frontend: Arc::clone(&calls.plan), inputs: Arc::clone(&calls.inputs) };
@@ -165,8 +165,8 @@ impl LiveRun {
 
         findings.coverage_points.into_iter().for_each(|point| self.world.cx.count_event(point));
         let oracles = &mut self.world.cx.oracles;
-        for guarantee in findings.checked {
-            oracles.checked.insert(Invariant::from(guarantee));
+        for property in findings.checked {
+            oracles.checked.insert(property);
         }
         for exemption in findings.exemptions {
             oracles.exemptions.apply(exemption);

@@ -102,7 +102,7 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
         if world.phase.is_healed() && world.cx.oracles.has_undetected_rollback() {
             // A lying disk can cost a quorum for good. The run ends as at its deadline, which a long one cannot reach.
             world.phase = Phase::Over { complete: false };
-            world.cx.observe(Observation::TimedOut { invariant: Property::Liveness.into(), reason: words });
+            world.cx.observe(Observation::TimedOut { property: Property::Liveness, reason: words });
         } else {
             let at = world.cx.now;
             world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
@@ -111,7 +111,7 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
     if let Err(violation) = catch_panic(plan.shape.seed, || world.run_final_checks()) {
         world.cx.violations.push(*violation);
     }
-    world.cx.audit.record_checked(world.cx.oracles.checked_invariants());
+    world.cx.audit.record_checked(world.cx.oracles.checked_properties());
     world.cx.audit.requests = world.cx.oracles.requests;
     world.cx.audit.record_exemptions(world.cx.oracles.exemptions.used);
     let has_diverged = world.cx.frontend.as_ref().is_some_and(|calls| !calls.matches_recording());

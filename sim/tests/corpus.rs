@@ -25,8 +25,10 @@ fn every_committed_trace_gives_its_expected_result() {
         );
         let report = run(&trace.plan);
         assert_eq!(report.verdict, trace.expect.verdict, "{}: {:?}", trace.name, report.first());
-        let property = report.first().map(|violation| violation.property.name());
-        assert_eq!(property, trace.expect.property.as_deref(), "{}", trace.name);
+        if let Some(violation) = report.first() {
+            let expected = trace.expect.property.as_deref().expect("a failing trace names its property");
+            assert!(violation.property.is_expected_as(expected), "{}: {violation:?}", trace.name);
+        }
         let about_messages = trace.plan.directives.len();
         assert!(report.directives_matched as usize == about_messages, "{}: stale directives", trace.name);
     }

@@ -57,7 +57,8 @@ fn election_timeout_below_the_round_trip_is_reported() {
     let violations = Vec::from_iter(violations);
 
     // The timers of a chain follow the round trip, so it still sends each update once.
-    let is_expected = |property| matches!(property, Property::Available | Property::NoFlapping | Property::Liveness);
+    let is_expected =
+        |property: Property| ["available", "no-flapping", "liveness"].iter().any(|name| property.is_expected_as(name));
     assert!(!violations.is_empty() && violations.iter().all(|it| is_expected(it.property)), "{violations:?}");
 }
 

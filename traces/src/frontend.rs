@@ -32,7 +32,7 @@ pub struct FrontendEnd {
     /// A hash of the bytes on the clients' connections.
     #[serde(with = "names::digest")]
     pub traffic: u64,
-    /// The name of the violated guarantee, and a description.
+    /// The name of the violated property, and a description.
     pub violation: Option<(String, String)>,
 }
 

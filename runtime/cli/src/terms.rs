@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use quorate_checker::Anomaly;
 use quorate_sim::Property;
-use quorate_sim::internal::Guarantee;
 
 /// General terms. Properties and anomalies are added from the simulator and the checker.
 const TERMS: &[(&str, &str)] = &[
@@ -212,10 +211,9 @@ fn find(name: &str) -> Option<(&'static str, &'static str)> {
     definitions().find(|(term, _)| *term == name)
 }
 
-/// Yields the terms of the glossary, and the guarantees that failure reports name.
+/// Yields the terms of the glossary.
 fn definitions() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let guarantees = Guarantee::ALL.iter().map(|guarantee| (guarantee.name(), guarantee.meaning()));
-    groups().into_iter().flat_map(|(_, terms)| terms).chain(guarantees)
+    groups().into_iter().flat_map(|(_, terms)| terms)
 }
 
 /// Returns the whole glossary.
@@ -225,7 +223,7 @@ pub(crate) fn all() -> String {
         writeln!(text, "{}{heading}:\n", if text.is_empty() { "" } else { "\n" })
             .expect("writing to a String cannot fail");
         for (term, meaning) in terms {
-            writeln!(text, "  {term:<18} {meaning}").expect("writing to a String cannot fail");
+            writeln!(text, "  {term:<21} {meaning}").expect("writing to a String cannot fail");
         }
     }
     text
@@ -285,43 +283,27 @@ mod tests {
             "# Properties\n\n\
              Oracles check these properties in [simulated runs](simulation.md); `quorate help PROPERTY` prints a \
              definition. The last\n\
-             column gives one [mutant](../contributors/mutation-testing.md) in `sim/mutants` whose `Oracle:` header names the \
+             column gives up to three [mutants](../contributors/mutation-testing.md) in `sim/mutants` whose `Oracle:` header names the \
              property.\n\n\
-             | property | guarantee | mutant |\n\
+             | property | meaning | mutants |\n\
              |---|---|---|\n",
         );
-        let mutants = read_mutants();
+        let mut mutants = read_mutants();
+        // Prefer the mutants that are most specific to a property.
+        mutants.sort_by_key(|(id, oracles)| (oracles.len(), id.clone()));
+        for (id, oracles) in &mutants {
+            let is_known =
+                |name: &String| ["*", "nondeterminism"].contains(&&**name) || Property::from_name(name).is_some();
+            assert!(oracles.iter().all(is_known), "the `Oracle:` header of {id} names an unknown property");
+        }
         for &property in Property::ALL {
             let name = property.name();
-            // Prefer the mutant that is most specific to this property.
-            let (id, _) = mutants
-                .iter()
-                .filter(|(_, oracles)| oracles.iter().any(|oracle| oracle == name))
-                .min_by_key(|(id, oracles)| (oracles.len(), id))
-                .unwrap_or_else(|| panic!("no mutant targets the property {name}"));
-            writeln!(text, "| {name} | {} | {id} |", property.meaning()).unwrap();
-        }
-        text.push_str(
-            "\n## Guarantees\n\n\
-             These guarantees have no property of their own. Traces, JSON output and `Oracle:` headers use the \
-             property in the second\n\
-             column. The description of a violation starts with the guarantee's name, as in `scan-complete: a scan \
-             omitted a key`.\n\n\
-             | guarantee | property | meaning | mutants |\n\
-             |---|---|---|---|\n",
-        );
-        for &guarantee in Guarantee::ALL {
-            let (name, property) = (guarantee.name(), guarantee.property().name());
-            for example in guarantee.mutants() {
-                let is_expected =
-                    mutants.iter().any(|(id, oracles)| id == example && oracles.iter().any(|it| it == property));
-                assert!(is_expected, "{name}: no mutant {example} has {property} in its `Oracle:` header");
-            }
-            writeln!(text, "| {name} | {property} | {} | {} |", guarantee.meaning(), guarantee.mutants().join(", "))
-                .unwrap();
+            let examples = mutants.iter().filter(|(_, oracles)| oracles.iter().any(|oracle| oracle == name));
+            let examples: Vec<&str> = examples.take(3).map(|(id, _)| id.as_str()).collect();
+            writeln!(text, "| {name} | {} | {} |", property.meaning(), examples.join(", ")).unwrap();
         }
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/simulator/properties.md");
-        // The sections after the tables are not generated.
+        // The sections after the table are not generated.
         let current = std::fs::read_to_string(&page).expect("the page exists");
         text.push_str(current.find("\n## Protocol steps").map_or("", |at| &current[at..]));
         if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use quorate_core::types::scaling::FixedLimit;
+use quorate_sim::Property;
 use quorate_sim::Report;
-use quorate_sim::internal::{Findings, Guarantee, Recording};
+use quorate_sim::internal::{Findings, Recording};
 use quorate_traces::Plan;
 use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio::time::{advance, sleep_until};
@@ -41,7 +42,7 @@ pub(crate) struct Run {
     pub(crate) requests: RequestCounts,
     /// Empty unless the run was supervised.
     pub(crate) journal: Journal,
-    /// The place of its panic, or else the guarantee that it violates. Failures with the same cause count as one.
+    /// The place of its panic, or else the property that it violates. Failures with the same cause count as one.
     pub(crate) cause: Option<String>,
     pub(crate) stop: Option<Stop>,
 }
@@ -94,7 +95,7 @@ pub(crate) fn run(
     };
 
     let (cause, mut findings) = match result {
-        Ok(findings) => (findings.violation.as_ref().map(|(guarantee, _)| guarantee.name().to_owned()), findings),
+        Ok(findings) => (findings.violation.as_ref().map(|(property, _)| property.name().to_owned()), findings),
         Err(Panic { location, message }) => {
             (Some(location.clone()), failed(format!("panicked at {location}: {message}")))
         }
@@ -183,5 +184,5 @@ impl Driver<'_> {
 }
 
 fn failed(message: String) -> Findings {
-    Findings { violation: Some((Guarantee::ApplicationTest, message)), ..Findings::default() }
+    Findings { violation: Some((Property::ApplicationTest, message)), ..Findings::default() }
 }

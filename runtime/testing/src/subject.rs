@@ -96,7 +96,7 @@ impl<'a> Subject<'a> {
 
         let run = self.run_through_sleeps(&plan, Purpose::Show).map_err(invalid)?;
         if run.cause.is_some() {
-            return Err(Failure::of_run(&self.name, Some(plan.shape.seed), &run, result(&run).to_owned()));
+            return Err(Failure::of_run(&self.name, Some(plan.shape.seed), &run, result(&run)));
         }
         println!("OK  under the faults of {}; no other seed was run", file.display());
         Ok(())
@@ -129,7 +129,7 @@ impl<'a> Subject<'a> {
             run = shrink(run, |plan| self.run(plan, Purpose::Test).ok());
             self.show(&run);
         }
-        Failure::of_run(&self.name, seed, &run, result(&run).to_owned())
+        Failure::of_run(&self.name, seed, &run, result(&run))
     }
 
     /// Repeats a run for its output.
@@ -173,6 +173,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-fn result(run: &Run) -> &str {
-    run.report.first().map_or("passed", |violation| &violation.words)
+fn result(run: &Run) -> String {
+    run.report
+        .first()
+        .map_or("passed".to_owned(), |violation| format!("{}: {}", violation.property.name(), violation.words))
 }

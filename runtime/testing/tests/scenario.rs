@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_sim::internal::guarantee_counts;
+use quorate_sim::Property;
 use quorate_sim::{GenerateOptions, VerdictWord};
 use quorate_testing::internal::{generate, run};
 
@@ -29,11 +29,11 @@ fn replay_keeps_the_order_of_events_with_equal_tie_breaks() {
 
 #[test]
 #[ignore = "slow"]
-fn thirty_seeds_check_every_guarantee_of_the_request_path() {
+fn thirty_seeds_check_every_property_of_the_request_path() {
     let mut checked = BTreeSet::new();
     for seed in 0..30 {
         let (_, report) = run(&generate(seed, &GenerateOptions::default())).unwrap();
-        checked.extend(guarantee_counts(&report.audit).filter(|(_, runs)| *runs > 0).map(|(it, _)| it.name()));
+        checked.extend(Property::ALL.iter().filter(|it| report.audit.runs_that_checked(**it) > 0).map(|it| it.name()));
     }
     let expected = "command-effect command-expiry command-order command-service listed-keys pipeline-order range-contents \
         script-results session-commands";

@@ -16,7 +16,7 @@
 //! The oracle runs only in plans with TTLs on chains or with workload steps, and only until a disk has lied.
 
 use super::chain_model::{ChainRequest, Head, KeyModel};
-use super::property::{CheckResult, Guarantee, Invariant, Property, describe_versions, fail_check, node_id_at};
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
@@ -180,7 +180,7 @@ impl ChainLogOracle {
     pub(super) fn on_accepted(&mut self, op: u32, request_id: RequestId, is_version_1: bool) -> CheckResult {
         self.ops_by_request_id.insert(request_id, op);
         match is_version_1 && self.requests[&op].request.sets_deadline() {
-            true => fail_check(Guarantee::VersionGate, "a TTL on a chain key was accepted at cluster version 1"),
+            true => fail_check(Property::VersionGate, "a TTL on a chain key was accepted at cluster version 1"),
             false => Ok(()),
         }
     }
@@ -229,7 +229,7 @@ impl ChainLogOracle {
         let previous = self.keys[sequenced.key].newest().0;
         if previous.hlc >= sequenced.update.version.hlc {
             let message = format!("chain update {position} follows {} of the same key", describe_versions(previous));
-            return (fail_check(Guarantee::ChainModel, message), Some(sequenced.key), op);
+            return (fail_check(Property::ChainModel, message), Some(sequenced.key), op);
         }
         let result = match op {
             Some(op) => self.apply_request(op, &sequenced),
@@ -248,13 +248,13 @@ impl ChainLogOracle {
             return fail_check(Property::OneEffect, format!("{name} ordered an update that no client requested"));
         }
         let Some(deadline) = state.deadline else {
-            return fail_check(Guarantee::ChainExpiry, format!("{name} expired {version}, which has no TTL"));
+            return fail_check(Property::ChainExpiry, format!("{name} expired {version}, which has no TTL"));
         };
         let due = if deadline.setter == head.node { deadline.at } else { deadline.at.later_by(self.drift_max) };
         if head.wall_clock < due {
             let (early, setter) = (due.since(head.wall_clock).as_micros(), node_id_at(deadline.setter));
             let message = format!("{name} expired {version} {early} µs too early for a deadline that {setter} set");
-            return fail_check(Guarantee::ChainExpiry, message);
+            return fail_check(Property::ChainExpiry, message);
         }
         self.keys[*key].states.push((update.version, KeyModel::default()));
         check_trust(*may_be_trusted, "expired a value", head)
@@ -268,7 +268,7 @@ impl ChainLogOracle {
         let (name, seen_version) = (node_id_at(head.node), describe_versions(version));
         if is_late && !state.request.is_blind() {
             let message = format!("{name} evaluated a request on {seen_version}, long after its deadline");
-            return fail_check(Guarantee::ChainDeadlines, message);
+            return fail_check(Property::ChainDeadlines, message);
         }
         let evaluate = |version| state.request.evaluate(version, &before, *head, self.value_bytes_max);
         let mut expected = evaluate(version);
@@ -278,7 +278,7 @@ impl ChainLogOracle {
                 (Some(states), true) if states == seen + 1 => state.request.watched.and_then(evaluate),
                 (Some(_), true) => {
                     let message = format!("{name} applied a transaction although {seen_version} followed its watch");
-                    return fail_check(Guarantee::ChainModel, message);
+                    return fail_check(Property::ChainModel, message);
                 }
                 // The purge of another key may fail the watch.
                 (Some(_), false) => None,
@@ -287,9 +287,9 @@ impl ChainLogOracle {
         let (written, wanted) = (update.record().as_ref().map(content_of), expected.as_ref().map(KeyModel::content));
         if written != wanted {
             let has_same_value = written.as_ref().map(|(value, _)| value) == wanted.as_ref().map(|(value, _)| value);
-            let guarantee = if has_same_value { Guarantee::ChainDeadlines } else { Guarantee::ChainModel };
+            let property = if has_same_value { Property::ChainDeadlines } else { Property::ChainModel };
             let [written, wanted] = [written, wanted].map(|content| content.map_or("nothing".into(), describe_content));
-            return fail_check(guarantee, format!("{name} wrote {written} after {seen_version}, instead of {wanted}"));
+            return fail_check(property, format!("{name} wrote {written} after {seen_version}, instead of {wanted}"));
         }
         let has_written = state.evaluations.iter().any(|(_, has_written)| *has_written);
         state.evaluations.push((seen, expected.is_some()));
@@ -324,14 +324,14 @@ impl ChainLogOracle {
                 let Some(written) = own else {
                     let version = describe_versions(response.version);
                     let message = format!("a write was acknowledged with {version}, which it has not committed");
-                    return fail_check(Guarantee::ChainModel, message);
+                    return fail_check(Property::ChainModel, message);
                 };
                 written
             }
             Outcome::Missing | Outcome::Unmet { .. } | Outcome::Evaluated { is_applied: false, .. } => {
                 let Some((seen, _)) = evaluation(false).next() else {
                     let message = "a condition was reported as unmet, but no such evaluation has committed";
-                    return fail_check(Guarantee::ChainModel, message);
+                    return fail_check(Property::ChainModel, message);
                 };
                 *seen
             }
@@ -354,27 +354,27 @@ impl ChainLogOracle {
         let is_collected = |index: &usize| response.version.is_absent() && self.keys[state.key].is_collected(*index);
         let by_version = || states.iter().rposition(|(version, _)| *version == response.version);
         let index = (state.floor..states.len()).find(is_collected).or_else(by_version);
-        let (guarantee, problem) = match index.map(|index| (index, &states[index].1)) {
-            None => (Guarantee::ChainModel, "which is not committed".to_owned()),
+        let (property, problem) = match index.map(|index| (index, &states[index].1)) {
+            None => (Property::ChainModel, "which is not committed".to_owned()),
             Some((index, _)) if index < state.floor => {
                 let newer = describe_versions(states[state.floor].0);
-                (Guarantee::ChainModel, format!("although {newer} was acknowledged or read before it began"))
+                (Property::ChainModel, format!("although {newer} was acknowledged or read before it began"))
             }
             Some((_, held)) if held.value.as_ref() != value => {
-                (Guarantee::ChainModel, format!("but not its content, {}", describe_content(held.content())))
+                (Property::ChainModel, format!("but not its content, {}", describe_content(held.content())))
             }
             Some((_, held)) if held.deadline.is_some() != response.ttl.is_some() => {
                 let (ttl, content) = (response.ttl, describe_content(held.content()));
-                (Guarantee::ChainDeadlines, format!("with the TTL {ttl:?}, but it is {content}"))
+                (Property::ChainDeadlines, format!("with the TTL {ttl:?}, but it is {content}"))
             }
             // A read that went to the head was checked there.
             Some((_, held)) if state.evaluations.is_empty() && self.is_long_overdue(held, state.started_at) => {
-                (Guarantee::ChainDeadlines, "although it began long after the deadline".to_owned())
+                (Property::ChainDeadlines, "although it began long after the deadline".to_owned())
             }
             Some((index, _)) => return Ok(index),
         };
         let message = format!("a read returned {}, {problem}", describe_versions(response.version));
-        fail_check(guarantee, message).map(|()| state.floor)
+        fail_check(property, message).map(|()| state.floor)
     }
 
     /// Checks the end of an operation. `before` is the key's earlier value, if the client was shown it.
@@ -388,7 +388,7 @@ impl ChainLogOracle {
         let was_seen = |before: &Option<Bytes>| state.evaluations.iter().any(|(at, _)| states[*at].1.value == *before);
         match before.is_none_or(was_seen) {
             true => Ok(()),
-            false => fail_check(Guarantee::ChainModel, "a write reported a previous value that it did not find"),
+            false => fail_check(Property::ChainModel, "a write reported a previous value that it did not find"),
         }
     }
 
@@ -396,14 +396,14 @@ impl ChainLogOracle {
     pub(super) fn check_copy(&self, node: usize, key: usize, record: &Record) -> CheckResult {
         let (version, copy) = (record.summary().newest(), content_of(record));
         let original = self.keys[key].states.iter().rfind(|(committed, _)| *committed == version);
-        let (invariant, original): (Invariant, _) = match original.map(|(_, state)| state.content()) {
+        let (property, original) = match original.map(|(_, state)| state.content()) {
             Some(original) if original == copy => return Ok(()),
-            Some(original) if original.0 == copy.0 => (Guarantee::ChainDeadlines.into(), describe_content(original)),
-            Some(original) => (Property::WholeCopies.into(), describe_content(original)),
-            None => (Property::WholeCopies.into(), "not committed".to_owned()),
+            Some(original) if original.0 == copy.0 => (Property::ChainDeadlines, describe_content(original)),
+            Some(original) => (Property::WholeCopies, describe_content(original)),
+            None => (Property::WholeCopies, "not committed".to_owned()),
         };
         let (name, version, copy) = (node_id_at(node), describe_versions(version), describe_content(copy));
-        fail_check(invariant, format!("{name} copied {version} as {copy}, but it is {original}"))
+        fail_check(property, format!("{name} copied {version} as {copy}, but it is {original}"))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::chain_log::Sequenced;
 use super::chain_model::ChainRequest;
-use super::property::{Guarantee, fail_check, node_id_at};
+use super::property::{Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use bytes::Bytes;
@@ -70,7 +70,7 @@ impl Oracles {
                 violations.record(key, op, self.chain_log.check_response(op, response));
                 if response.outcome == Outcome::Refused(RequestRefusal::NoExpiry) && version > ClusterVersion::INITIAL {
                     let message = format!("{} refused a TTL or a transaction at version {version}", node_id_at(node));
-                    violations.record(key, op, fail_check(Guarantee::JustifiedRefusal, message));
+                    violations.record(key, op, fail_check(Property::JustifiedRefusal, message));
                 }
             }
             ChainEvent::OpEnded { op, has_failed, before } => {

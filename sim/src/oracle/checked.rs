@@ -5,7 +5,7 @@
 
 use super::chain_routing::ChainEvent;
 use super::observation::Observation;
-use super::property::{Guarantee, InvariantSet, Property};
+use super::property::{Property, PropertySet};
 use super::{OpState, Oracles};
 use crate::history::Ending;
 use crate::keys::Keys;
@@ -15,9 +15,9 @@ use quorate_core::types::keyspace::Versions;
 use quorate_traces::OpKind;
 
 impl Oracles {
-    /// Returns the guarantees that an observation is about to test.
-    fn guarantees_tested_by(&self, observation: &Observation<'_>) -> &'static [Guarantee] {
-        use Guarantee::*;
+    /// Returns the properties that an observation tests by its kind alone.
+    fn tested_by_kind(&self, observation: &Observation<'_>) -> &'static [Property] {
+        use Property::*;
         match *observation {
             Observation::QuorumReached { config, .. } if !config.new.is_empty() => &[JointQuorum, SafeShrink],
             Observation::WrongId { reused: Some(_), .. } => &[RequestIdResult],
@@ -40,18 +40,18 @@ impl Oracles {
         }
     }
 
-    /// Returns the properties and guarantees that an observation is about to test.
-    pub(super) fn tested_by(&self, keys: &Keys, observation: &Observation<'_>) -> InvariantSet {
+    /// Returns the properties that an observation is about to test.
+    pub(super) fn tested_by(&self, keys: &Keys, observation: &Observation<'_>) -> PropertySet {
         use Property::*;
-        let mut tested = InvariantSet::default();
-        self.guarantees_tested_by(observation).iter().for_each(|guarantee| tested.insert(*guarantee));
+        let mut tested = PropertySet::default();
+        self.tested_by_kind(observation).iter().for_each(|property| tested.insert(*property));
         let mut tests = |property: Property, condition: bool| {
             if condition {
                 tested.insert(property);
             }
         };
         match *observation {
-            Observation::Checked(invariant) => tested.insert(invariant),
+            Observation::Checked(property) => tested.insert(property),
             Observation::VersionAssigned { key, .. } => {
                 [UniqueDots, StampsFollow, OneEffect, BoundedLoad].into_iter().for_each(|it| tests(it, true));
                 tests(TrustedStamps, !keys[key].is_register);

@@ -1,7 +1,7 @@
 //! Checks that no two writes of a key share a dot, that each version has exactly one content, and that no two processes
 //! of one incarnation use the same boot number.
 
-use super::property::{CheckResult, Guarantee, PendingViolation, Property, describe_versions, fail_check, node_id_at};
+use super::property::{CheckResult, PendingViolation, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use quorate_core::types::id::{Boot, Incarnation};
 use quorate_core::types::version::{Actor, Dot, Summary, Version};
@@ -91,7 +91,7 @@ impl DotOracle {
             return Ok(());
         }
         let message = format!("{} reuses boot number {} after a restart", node_id_at(node), boot.0);
-        fail_check(Guarantee::UniqueBoots, message)
+        fail_check(Property::UniqueBoots, message)
     }
 
     /// Reports a version that does not supersede its writer's context. Disk faults do not excuse this.
@@ -101,7 +101,7 @@ impl DotOracle {
             describe_versions(context),
             describe_versions(version)
         );
-        fail_check(Guarantee::ContextSuperseded, message)
+        fail_check(Property::ContextSuperseded, message)
             .map_err(|violation| PendingViolation { relies_on_disks: false, ..violation })
     }
 

@@ -4,7 +4,7 @@
 //! A bound exists only if messages and disks are fast. The property is therefore checked only for plans whose last
 //! fault crashes one of three or more nodes, and whose earlier faults affect only the network.
 
-use super::property::{CheckResult, Guarantee, fail_check};
+use super::property::{CheckResult, Property, fail_check};
 use quorate_core::io::message::ConfigLogMessage;
 use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ impl ElectionOracle {
         let Some((from, until)) = self.window.filter(|(_, until)| at > *until) else { return Ok(()) };
         let description =
             format!("all voters but one have been connected for {} µs without electing a leader", until - from);
-        fail_check(Guarantee::ElectionBound, description)
+        fail_check(Property::ElectionBound, description)
     }
 }
 

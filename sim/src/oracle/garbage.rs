@@ -1,7 +1,7 @@
 //! Checks that a node stores only records of its own partitions, and eventually removes expired and moved data.
 
 use super::detection::DetectionOracle;
-use super::property::{CheckResult, Guarantee, Invariant, Property, fail_check, node_id_at};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 
 /// State that should have been cleaned up.
 #[derive(Clone, Copy, Debug)]
@@ -35,11 +35,11 @@ pub(super) fn report_leftover(leftover: Leftover) -> (Option<usize>, CheckResult
     };
     let message =
         format!("the cluster has been idle for a long time, but the disk of {} still holds {what}", node_id_at(node));
-    let invariant = match leftover {
-        Leftover::Tombstone { .. } => Invariant::from(Guarantee::GcCompletes),
-        _ => Property::NoLeftovers.into(),
+    let property = match leftover {
+        Leftover::Tombstone { .. } => Property::GcCompletes,
+        _ => Property::NoLeftovers,
     };
-    (Some(key), fail_check(invariant, message))
+    (Some(key), fail_check(property, message))
 }
 
 /// Reports that a node stored a record of a partition that is not its own in its current configuration.

@@ -4,7 +4,7 @@
 //! It judges by real time and by values, never by versions. Values repeat, so a read is wrong only if every write that
 //! could have given its result is overwritten in this sense.
 
-use super::property::{Guarantee, PendingViolation, fail_check};
+use super::property::{PendingViolation, Property, fail_check};
 use super::{Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
@@ -140,7 +140,7 @@ impl Oracles {
             return;
         }
 
-        violations.checked.insert(Guarantee::LaterWriteWins);
+        violations.checked.insert(Property::LaterWriteWins);
         let replicas = keys[key].replication_factor();
         let sources = history.writes.iter().rev().filter(|(_, write)| write.value == value);
         let overwritten: Option<Vec<(u32, u32)>> = sources
@@ -153,7 +153,7 @@ impl Oracles {
             self.number_of(earlier),
             self.number_of(later)
         );
-        let result = fail_check(Guarantee::LaterWriteWins, message);
+        let result = fail_check(Property::LaterWriteWins, message);
         violations.record(key, op, result.map_err(|found| PendingViolation { other: Some(later), ..found }));
     }
 }

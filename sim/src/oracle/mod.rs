@@ -5,7 +5,7 @@
 //! that it touched; the others run at the end. The first violation ends the run.
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
-//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties and guarantees, and
+//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties, and
 //! checked.rs records which properties a run has tested. rollbacks.rs limits what a lying disk excuses.
 //!
 //! | file | property |
@@ -104,8 +104,8 @@ pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
 pub(crate) use linearizable::{check_keys as check_linearizable, history_of};
 pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
-pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
-pub(crate) use property::{Invariant, PendingViolation, node_id_at};
+pub(crate) use property::{PendingViolation, node_id_at};
+pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use scans::AnsweredPage;
 pub(crate) use service_level::{
     LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, StatusView, has_documented_timing,
@@ -131,7 +131,7 @@ use later_writes::LaterWriteOracle;
 use linearizable::LinearizabilityOracle;
 use load::LoadOracle;
 use monotonic::MonotonicReadOracle;
-use property::{CheckResult, InvariantSet, fail_check};
+use property::{CheckResult, PropertySet, fail_check};
 use purges::PurgeOracle;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::{Need, Regional};
@@ -168,7 +168,7 @@ pub(crate) struct Oracles {
     is_over: bool,
     /// If the plan allows overload, the first violation of each bound on performance, by name. They do not end the run.
     pub(crate) findings: Option<BTreeMap<String, String>>,
-    pub(crate) checked: InvariantSet,
+    pub(crate) checked: PropertySet,
     steps: StepOracles,
     ops: Table<OpState>,
     /// The replica history of each key whose replica set has changed.
@@ -269,7 +269,7 @@ struct ReplicaHistory {
 /// Collects violations, each with the key and operation it concerns.
 struct ViolationSink {
     found: Vec<PendingViolation>,
-    checked: InvariantSet,
+    checked: PropertySet,
 }
 
 impl ViolationSink {
@@ -294,7 +294,7 @@ impl Oracles {
             rollbacks: Rollbacks::default(),
             is_over: false,
             findings: plan.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),
-            checked: InvariantSet::default(),
+            checked: PropertySet::default(),
             steps: StepOracles::new(nodes, plan.effective_down_after()),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
@@ -348,7 +348,7 @@ impl Oracles {
             return Vec::new();
         }
 
-        let mut violations = ViolationSink { found: Vec::new(), checked: InvariantSet::default() };
+        let mut violations = ViolationSink { found: Vec::new(), checked: PropertySet::default() };
         let disk_owner = observation.local_node();
         match observation {
             // These follow every input, and so bypass the general routing.
@@ -384,8 +384,8 @@ impl Oracles {
     fn on_violations(&mut self, found: &mut Vec<PendingViolation>, disk_owner: Option<usize>) {
         found.retain(|violation| !self.is_excused(violation, disk_owner));
         if let Some(findings) = &mut self.findings {
-            for finding in found.extract_if(.., |violation| violation.invariant.is_about_performance()) {
-                findings.entry(finding.invariant.name().to_owned()).or_insert(finding.message);
+            for finding in found.extract_if(.., |violation| violation.property.is_about_performance()) {
+                findings.entry(finding.property.name().to_owned()).or_insert(finding.message);
             }
         }
         self.is_over = !found.is_empty();
@@ -401,13 +401,11 @@ impl Oracles {
         !self.rollbacks.is_empty()
     }
 
-    /// Returns the properties and guarantees that the run has tested, and that no lying disk has waived.
-    pub(crate) fn checked_invariants(&self) -> impl Iterator<Item = Invariant> + '_ {
+    /// Returns the properties that the run has tested, and that no lying disk has waived.
+    pub(crate) fn checked_properties(&self) -> impl Iterator<Item = Property> + '_ {
         // No exemption covers the check of a forced recovery itself.
-        let is_waived = |it: &Invariant| {
-            it.property().leans_on_disks()
-                && self.has_undetected_rollback()
-                && *it != Invariant::from(Guarantee::RecoveryKeepsNewest)
+        let is_waived = |it: &Property| {
+            it.leans_on_disks() && self.has_undetected_rollback() && *it != Property::RecoveryKeepsNewest
         };
         self.checked.iter().filter(move |it| !is_waived(it))
     }
@@ -418,7 +416,7 @@ impl Oracles {
             && match (disk_owner, violation.key) {
                 (Some(node), _) => self.rollbacks.affects_node(node),
                 (None, Some(key)) => {
-                    let is_lost = violation.invariant.property() == Property::NoLostAck;
+                    let is_lost = violation.property.is_about_lost_writes();
                     self.rollbacks.affects_write(key, violation.other.or(violation.op.filter(|_| is_lost)))
                 }
                 (None, None) => self.has_undetected_rollback(),

@@ -3,7 +3,7 @@
 use super::chain_routing::ChainEvent;
 use super::garbage::Leftover;
 use super::hints::HintBytes;
-use super::property::{Guarantee, Invariant};
+use super::property::Property;
 use super::scans::AnsweredPage;
 use super::service_level::ServiceEvent;
 use super::traffic::MessageCounts;
@@ -95,8 +95,8 @@ pub(crate) struct RecordChange {
 pub(crate) enum Observation<'a> {
     /// A step of a node, for the step oracles.
     Node { view: &'a NodeView<'a>, event: NodeEvent<'a> },
-    /// A probe that reports only violations has checked a property or a guarantee.
-    Checked(Invariant),
+    /// A probe that reports only violations has checked a property.
+    Checked(Property),
 
     /// A client starts an operation. It has the required replicas (`need`), whether fallback replicas may count, the
     /// client's causal context and the TTL of the written value.
@@ -283,9 +283,9 @@ pub(crate) enum Observation<'a> {
     /// An intact frame was rejected, or a corrupt frame was accepted.
     FrameMishandled { reason: String },
     /// A check of an operator's command or of the layout has failed. No disk loss excuses that.
-    OperationFailed { guarantee: Guarantee, reason: String },
+    OperationFailed { property: Property, reason: String },
     /// All faults had healed, but the run did not finish in time.
-    TimedOut { invariant: Invariant, reason: String },
+    TimedOut { property: Property, reason: String },
     /// The hint bytes on a node's disk, and the node's limit.
     HintUsage { node: usize, bytes: &'a HintBytes, bytes_max: usize },
     /// The Merkle hash that a node reports for a partition, and the hash computed from its disk.

@@ -3,7 +3,7 @@
 use super::availability::AvailabilityOracle;
 use super::dots::DotOracle;
 use super::monotonic::MonotonicReadOracle;
-use super::property::{CheckResult, Excusable, Guarantee, PendingViolation, Property, fail_check, node_id_at};
+use super::property::{CheckResult, Excusable, PendingViolation, Property, fail_check, node_id_at};
 use super::regions::RegionOracle;
 use super::ttl::TtlOracle;
 use super::{OpState, Oracles, ViolationSink};
@@ -262,7 +262,7 @@ impl Oracles {
             return Ok(());
         }
         fail_check(
-            Guarantee::JointQuorum,
+            Property::JointQuorum,
             format!("a phase ended with the answers of {repliers:?}, which are no quorum in {config:?}"),
         )
     }

@@ -1,24 +1,23 @@
-//! The checked properties, and the types that report their violation.
-//!
-//! [`Property`] is a released enum and cannot gain variants, so a further check names a [`Guarantee`]. [`Invariant`]
-//! converts it for reports: the property is the closest released one, and the description starts with the guarantee's
-//! name.
+//! The table of checked properties, and the types that report their violation.
 
 use crate::exemption::Exemption;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 
-/// Defines `Property` from a table. Each entry has a description (exactly one line, also shown to users), a variant,
-/// the name used in output and traces, and either `disks`, if a lying or silently rolled-back disk excuses a violation,
-/// or `always`, if the property must hold in every run.
+/// Defines `Property` from a table. Each row has:
+///
+/// - a description of exactly one line, which users also see;
+/// - a variant, and the name used in output and traces;
+/// - `disks` if a lying or silently rolled-back disk excuses a violation, or `always` if it must hold in every run;
+/// - `or` and a broader property, if stored traces expect its failures under that name. A new row has none.
 macro_rules! properties {
-    ($(#[doc = $meaning:literal] $property:ident $name:literal $excuse:ident,)*) => {
+    ($(#[doc = $meaning:literal] $property:ident $name:literal $excuse:ident $(or $stored:ident)?,)*) => {
         /// A property that the simulator checks.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[serde(rename_all = "kebab-case")]
+        #[non_exhaustive]
         pub enum Property {
-            $(#[doc = $meaning] $property,)*
+            $(#[doc = $meaning] #[serde(rename = $name)] $property,)*
         }
 
         impl Property {
@@ -38,6 +37,12 @@ macro_rules! properties {
             /// Returns whether the property is waived once a disk has lost durable data without being detected.
             pub fn leans_on_disks(self) -> bool {
                 match self { $(Self::$property => properties!(@ $excuse),)* }
+            }
+
+            /// Returns whether a violation of this property is the one that a trace expects under `name`. A trace of an
+            /// earlier release may name a broader property, such as `available` for `stable-service`.
+            pub fn is_expected_as(self, name: &str) -> bool {
+                match self { $(Self::$property => name == $name $(|| name == Self::$stored.name())?,)* }
             }
         }
     };
@@ -128,365 +133,297 @@ properties! {
     SoundFrames "sound-frames" always,
     /// No node panics.
     NoPanic "no-panic" always,
-}
 
-/// Defines `Guarantee` from a table. Each entry has a description (exactly one line, also shown to users), a variant,
-/// the name used in output, the property under which it is reported, and examples of mutants that break it.
-macro_rules! guarantees {
-    ($(#[doc = $meaning:literal] $guarantee:ident $name:literal $property:ident $mutants:expr,)*) => {
-        /// A guarantee that the simulator checks, and reports under a released [`Property`].
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Guarantee {
-            $(#[doc = $meaning] $guarantee,)*
-        }
-
-        impl Guarantee {
-            /// Every guarantee.
-            pub const ALL: &'static [Self] = &[$(Self::$guarantee,)*];
-
-            /// Returns the name used in output.
-            pub fn name(self) -> &'static str {
-                match self { $(Self::$guarantee => $name,)* }
-            }
-
-            /// Returns a short description.
-            pub fn meaning(self) -> &'static str {
-                match self { $(Self::$guarantee => $meaning.trim_start(),)* }
-            }
-
-            /// Returns the property that stands for it in reports, traces and the headers of mutants.
-            pub fn property(self) -> Property {
-                match self { $(Self::$guarantee => Property::$property,)* }
-            }
-
-            /// Returns the IDs of the mutants that the manual gives as examples.
-            pub fn mutants(self) -> &'static [&'static str] {
-                match self { $(Self::$guarantee => &$mutants,)* }
-            }
-        }
-    };
-}
-
-guarantees! {
     // Operator commands and upgrades
     /// A command succeeds only if the cluster has been in the requested state.
-    CommandOutcome "command-outcome" OneOrder ["O10"],
+    CommandOutcome "command-outcome" disks or OneOrder,
     /// No two members share a name.
-    UniqueNames "unique-names" OneOrder [],
+    UniqueNames "unique-names" disks or OneOrder,
     /// After `recover`, a member with changes that were given up neither follows it nor is answered.
-    RecoveryIsolation "recovery-isolation" OneOrder ["O42", "O44", "O47"],
+    RecoveryIsolation "recovery-isolation" disks or OneOrder,
     /// No change costs a partition its quorum, unless a disk was lost or declared lost.
-    QuorumPreserved "quorum-preserved" Available ["O09"],
+    QuorumPreserved "quorum-preserved" always or Available,
     /// Following the advice of `cluster status` ends every command, in a healthy cluster.
-    AdviceCompletes "advice-completes" Liveness ["O11"],
+    AdviceCompletes "advice-completes" disks or Liveness,
     /// No node receives a message that its build cannot read, or stores a row that its versions do not allow.
-    VersionGate "version-gate" SoundFrames ["O03"],
+    VersionGate "version-gate" always or SoundFrames,
     /// A new keyspace takes no stored key from another.
-    KeyspaceIsolation "keyspace-isolation" NoLostAck ["O05"],
+    KeyspaceIsolation "keyspace-isolation" disks or NoLostAck,
     /// A phase ends only with a quorum of each replica set. For a register, that is a majority of each.
-    JointQuorum "joint-quorum" QuorumsMeet ["O06"],
+    JointQuorum "joint-quorum" disks or QuorumsMeet,
     /// A partition drops a replica only after the others hold its data.
-    SafeShrink "safe-shrink" WholeCopies ["O07", "DA01"],
+    SafeShrink "safe-shrink" disks or WholeCopies,
     /// The rebalancer takes no member over its limit on concurrent moves.
-    MoveLimit "move-limit" NoStorm ["RU05"],
+    MoveLimit "move-limit" disks or NoStorm,
     /// The leader starts a move only for a reason that the manual gives, and aborts none whose target may still return.
-    MoveRestraint "move-restraint" NoFlapping ["RS01", "RS02", "RS03", "RS04", "HF21"],
+    MoveRestraint "move-restraint" disks or NoFlapping,
     /// The leader aborts a move whose target stays down beyond the grace period.
-    MoveAbort "move-abort" Liveness ["T04"],
+    MoveAbort "move-abort" disks or Liveness,
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
-    ValidSettings "valid-settings" OneOrder [],
+    ValidSettings "valid-settings" disks or OneOrder,
 
     // Chains
     /// Under any clocks, each chain update is what the model computes, and each response matches a current committed state.
-    ChainModel "chain-model" Linearizable ["E07"],
+    ChainModel "chain-model" disks or Linearizable,
     /// A chain deletes a value only once the head's clock has reached its deadline, plus the drift bound if another head set it.
-    ChainExpiry "chain-expiry" EndsOnTime ["E09", "E11"],
+    ChainExpiry "chain-expiry" disks or EndsOnTime,
     /// Updates and joining members keep each deadline. With accurate clocks, no request sees a value long after it.
-    ChainDeadlines "chain-deadlines" EndsOnTime ["E10", "E12"],
+    ChainDeadlines "chain-deadlines" disks or EndsOnTime,
     /// With accurate clocks, a healed chain deletes its overdue values without any request.
-    ChainSweep "chain-sweep" Liveness ["E08", "E13"],
+    ChainSweep "chain-sweep" disks or Liveness,
 
     /// A chain with fewer members than `chain_members_min` acknowledges no value.
-    ChainMinimum "chain-minimum" DurableAck ["BD05", "SD01"],
+    ChainMinimum "chain-minimum" disks or DurableAck,
     /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
-    ChainBookkeeping "chain-bookkeeping" WholeCopies ["K11", "RU01", "X32"],
+    ChainBookkeeping "chain-bookkeeping" disks or WholeCopies,
     /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
-    JustifiedExclusion "justified-exclusion" NoFlapping ["K15"],
+    JustifiedExclusion "justified-exclusion" disks or NoFlapping,
     /// A leader excludes a member only after its lease and the drift margin have passed, by the leader's clock.
-    LeaseWait "lease-wait" MembersAlone ["RU03", "RU04"],
+    LeaseWait "lease-wait" disks or MembersAlone,
     /// Leases are granted only among nodes with equal settings, and no other node is elected while one may be valid.
-    LeaseSettings "lease-settings" MembersAlone ["K20", "K23"],
+    LeaseSettings "lease-settings" disks or MembersAlone,
     /// A member whose exclusion waits for a lease gets no new one.
-    ExclusionProgress "exclusion-progress" Liveness ["K25"],
+    ExclusionProgress "exclusion-progress" disks or Liveness,
 
     // Scans
     /// A key that is present throughout a scan is listed, with its siblings. That includes acknowledged chain writes.
-    ScanComplete "scan-complete" MonotonicReads ["U01", "U04", "U05"],
+    ScanComplete "scan-complete" disks or MonotonicReads,
     /// No page lists a version that was replaced or deleted before it was requested.
-    ScanFresh "scan-fresh" MonotonicReads ["U03"],
+    ScanFresh "scan-fresh" disks or MonotonicReads,
     /// A page advances the cursor, keeps its limit, and lists only keys of its own range, each once and in order.
-    ScanPaging "scan-paging" MonotonicReads [],
+    ScanPaging "scan-paging" disks or MonotonicReads,
     /// Every listed value was written.
-    ScanValues "scan-values" NoInventedValue [],
+    ScanValues "scan-values" always or NoInventedValue,
     /// A scan completes in a healed cluster that has all its replicas.
-    ScanTerminates "scan-terminates" Liveness ["RU02"],
+    ScanTerminates "scan-terminates" disks or Liveness,
 
     // Tombstone GC and indexes
     /// A value that a purged tombstone covered never returns to a replica.
-    NoResurrection "no-resurrection" NoLostAck [],
+    NoResurrection "no-resurrection" disks or NoLostAck,
     /// The GC floor is never below a purged tombstone. New versions, new keyspaces, joins and sent configurations respect it.
-    GcFloor "gc-floor" NoLostAck ["X03", "X12", "X18", "X22", "X26"],
+    GcFloor "gc-floor" disks or NoLostAck,
     /// A purge stays at or below the GC floor, and deletes a value only on a replica that is being rebuilt.
-    SafePurge "safe-purge" NothingVanishes ["X04"],
+    SafePurge "safe-purge" disks or NothingVanishes,
     /// A purge follows the confirmation of all replicas and a fence; with sloppy quorums, also a drain and a second fence.
-    GcRound "gc-round" NoLostAck ["X01", "X15", "X17"],
+    GcRound "gc-round" disks or NoLostAck,
     /// A collector pauses between the pages of a backlog, except for time between regions, or if it is more than a pass behind.
-    GcPace "gc-pace" NoStorm ["X28"],
+    GcPace "gc-pace" disks or NoStorm,
     /// A value at or below the floor is sent only in the epoch in which it was read, and by a node that may send it.
-    OldValues "old-values" NoLostAck ["X06", "X08", "X09"],
+    OldValues "old-values" disks or NoLostAck,
     /// A new generation of a replica deletes its values at or below the floor before it changes any record.
-    Screening "screening" NoLostAck ["X14", "X29"],
+    Screening "screening" disks or NoLostAck,
     /// A healed cluster purges its tombstones.
-    GcCompletes "gc-completes" NoLeftovers ["X21"],
+    GcCompletes "gc-completes" disks or NoLeftovers,
     /// Under a steady load without faults, a tombstone leaves each disk within three GC delays and three rounds.
-    GcKeepsUp "gc-keeps-up" NoLeftovers ["SS01"],
+    GcKeepsUp "gc-keeps-up" disks or NoLeftovers,
     /// Under such a load, an expired value leaves each disk within seconds, even if many expire together.
-    ExpiryKeepsUp "expiry-keeps-up" NoLeftovers ["SS02"],
+    ExpiryKeepsUp "expiry-keeps-up" disks or NoLeftovers,
     /// A damaged value is repaired without a restart, and its chain member keeps the partition.
-    ValueRepair "value-repair" Liveness ["SS03", "SS06"],
+    ValueRepair "value-repair" disks or Liveness,
     /// The stored index of a partition matches its data rows.
-    IndexConsistency "index-consistency" HonestSums ["M13", "M21"],
+    IndexConsistency "index-consistency" disks or HonestSums,
 
     // Transfers
     /// A streamed batch has all rows of its range and is stored whole, and a stream skips no range.
-    StreamContents "stream-contents" WholeCopies ["Y01", "Y02"],
+    StreamContents "stream-contents" disks or WholeCopies,
     /// A merge results in exactly the versions and events of its two inputs.
-    ExactMerge "exact-merge" NothingVanishes ["RU11"],
+    ExactMerge "exact-merge" disks or NothingVanishes,
     /// A replay of the WAL restores every row that the tree had before the crash, or reports it as lost.
-    ExactReplay "exact-replay" HonestLog ["RU12", "WR1", "WR2"],
+    ExactReplay "exact-replay" disks or HonestLog,
     /// A replay deletes only the hints that it has read, reuses no number, and retries a stuck partition last.
-    HintReplay "hint-replay" HintsArrive ["N08", "N17", "N26"],
+    HintReplay "hint-replay" disks or HintsArrive,
 
     // Requests
     /// A node refuses a request only for a reason that is true.
-    JustifiedRefusal "justified-refusal" Available ["RU08", "SL02"],
+    JustifiedRefusal "justified-refusal" always or Available,
     /// A request fails or is indeterminate before its deadline only after a refusal, a lost peer or a change of replicas.
-    JustifiedFailure "justified-failure" Available ["SL01"],
+    JustifiedFailure "justified-failure" always or Available,
     /// A request uses a fallback replica only for one that is in doubt, and hints overflow only at their limits.
-    JustifiedFallback "justified-fallback" NoStorm ["SL03"],
+    JustifiedFallback "justified-fallback" disks or NoStorm,
     /// A quorum counts only replies to its own phase, and a call gets only the result of its own request.
-    FreshReply "fresh-reply" QuorumsMeet ["EV01"],
+    FreshReply "fresh-reply" disks or QuorumsMeet,
     /// A chain member answers a read only after all others have confirmed a round whose number it has never used before.
-    FreshConfirmation "fresh-confirmation" MembersAlone ["EV02", "EV03"],
+    FreshConfirmation "fresh-confirmation" disks or MembersAlone,
     /// A lease runs from the request that it answers, and counts only from the epoch that it names.
-    FreshLease "fresh-lease" MembersAlone ["EV04"],
+    FreshLease "fresh-lease" disks or MembersAlone,
     /// A TTL change, and a write that keeps the TTL, act on the value that a quorum has returned, as the client has asked.
-    TtlChange "ttl-change" EndsOnTime ["TC01", "TC02"],
+    TtlChange "ttl-change" disks or EndsOnTime,
     /// A write does not wait for a second renewal of the timestamp bound.
-    TimestampRenewal "timestamp-renewal" Available ["J01"],
+    TimestampRenewal "timestamp-renewal" always or Available,
     /// A write is not forwarded to a silent replica while another answers.
-    DelegateChoice "delegate-choice" Available ["Z06", "HF08"],
+    DelegateChoice "delegate-choice" always or Available,
     /// A read does not write back a result that its whole quorum has returned.
-    NeedlessWriteBack "needless-write-back" NoStorm ["RS07"],
+    NeedlessWriteBack "needless-write-back" disks or NoStorm,
     /// A client ID that no node has issued is refused.
-    ClientIdCheck "client-id-check" Available [],
+    ClientIdCheck "client-id-check" always or Available,
     /// A write never gets the result of another write with the same request ID.
-    RequestIdResult "request-id-result" NoLostAck [],
+    RequestIdResult "request-id-result" disks or NoLostAck,
     /// The version of a write supersedes the context that its client sent.
-    ContextSuperseded "context-superseded" NothingVanishes [],
+    ContextSuperseded "context-superseded" disks or NothingVanishes,
 
     // Service under stable conditions
     /// A request succeeds if the nodes that it needs are healthy, whatever fault the others have.
-    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H19", "HC06", "HS01", "FD01", "FD02", "FD03", "HF01", "HF03", "HF04", "HF06"],
+    StableService "stable-service" always or Available,
     /// A request that fast nodes can serve waits for no slow one, beyond one hedge or resend.
-    FaultLatency "fault-latency" Available ["HF02"],
+    FaultLatency "fault-latency" always or Available,
     /// A member with a slow disk or link votes, serves as a source and is drained when the cluster needs it.
-    SlowMemberUsed "slow-member-used" Liveness ["HF10", "HF11"],
+    SlowMemberUsed "slow-member-used" disks or Liveness,
     /// Once `can-stop` has called a member safe, every key can be written while it is down or its disk has failed or hangs.
-    SafeStop "safe-stop" Available ["BD01", "BD02"],
+    SafeStop "safe-stop" always or Available,
     /// The status calls a keyspace writable exactly if it is, and a link slow only if it is.
-    TrueStatus "true-status" Available ["BD04", "HF30", "HF31", "HF32"],
+    TrueStatus "true-status" always or Available,
     /// A node whose disk has failed, hangs or is far slower than the others is not ready, and its peers know. No other node says so.
-    DiskReadiness "disk-readiness" Available ["BD03", "BD06"],
+    DiskReadiness "disk-readiness" always or Available,
     /// A level whose replicas have long been unreachable fails at once.
-    FailFast "fail-fast" Available ["H02", "W06"],
+    FailFast "fail-fast" always or Available,
     /// A level that spans the cluster counts no replica that only its region has confirmed.
-    ConfirmedReplicas "confirmed-replicas" QuorumsMeet ["H14"],
+    ConfirmedReplicas "confirmed-replicas" disks or QuorumsMeet,
     /// A member that has lost power still refuses an old disk, if it had time to save a later position after a write.
-    SavedPositions "saved-positions" NothingVanishes ["H13", "OD01"],
+    SavedPositions "saved-positions" disks or NothingVanishes,
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
-    HintDeadline "hint-deadline" HintsArrive ["HT01"],
+    HintDeadline "hint-deadline" disks or HintsArrive,
     /// Lost and dead replicas are restored in such a time, and those of a leaving member move.
-    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "HT04", "FD04", "FD05", "HF14"],
+    RebuildDeadline "rebuild-deadline" disks or Liveness,
     /// Voters return to the best spread over regions, zones and racks, and each dead one with a successor is replaced.
-    VoterPlacement "voter-placement" Liveness ["H05", "H06", "SP02", "SP03"],
+    VoterPlacement "voter-placement" disks or Liveness,
     /// Replicas return to the best spread over regions, zones and racks.
-    ReplicaSpread "replica-spread" Liveness ["SP01"],
+    ReplicaSpread "replica-spread" disks or Liveness,
     /// The status names exactly the failure domains whose loss would stop requests or the Raft log.
-    CriticalDomains "critical-domains" Available ["SP04"],
+    CriticalDomains "critical-domains" always or Available,
     /// The members that a chain has in one region become adjacent. Its head sends no new update meanwhile.
-    ChainPlacement "chain-placement" Liveness ["HC10", "HC12"],
+    ChainPlacement "chain-placement" disks or Liveness,
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
-    StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08"],
+    StableLayout "stable-layout" disks or NoFlapping,
     /// Without faults, a value is sent to each other region once, and a chain update to each successor once.
-    OneCopy "one-copy" NoStorm ["H17", "HC01", "HC02"],
+    OneCopy "one-copy" disks or NoStorm,
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.
-    LocalLatency "local-latency" Available ["H03", "H04"],
+    LocalLatency "local-latency" always or Available,
     /// Transfers between regions keep their queues short, stream data once, and do not idle between replicas or partitions.
-    TransferPace "transfer-pace" NoStorm ["HT03",  "HT05", "HT06"],
+    TransferPace "transfer-pace" disks or NoStorm,
     /// A write to a chain that spans regions takes a relay after one try across a cut link.
-    EarlyRelay "early-relay" Available ["HC13"],
+    EarlyRelay "early-relay" always or Available,
     /// A chain member that is excluded again and again waits longer before it asks to rejoin.
-    RejoinBackoff "rejoin-backoff" NoFlapping ["HC09"],
+    RejoinBackoff "rejoin-backoff" disks or NoFlapping,
     /// A node's refutation is not displaced by other rumours.
-    RefutationFirst "refutation-first" NoFlapping ["H01"],
+    RefutationFirst "refutation-first" disks or NoFlapping,
 
     // The request path
     /// Scenario `resp`: commands on a linearizable key take effect in real-time order, and in the order of their connection.
-    CommandOrder "command-order" Linearizable ["RP01"],
+    CommandOrder "command-order" disks or Linearizable,
     /// Scenario `resp`: a command, transaction or script takes effect whole and once, and not at all if it is refused.
-    CommandEffect "command-effect" OneEffect ["RP07", "RP08", "RG05", "PL05", "PL06", "PL07"],
+    CommandEffect "command-effect" always or OneEffect,
     /// Scenario `resp`: a session never reads less than it has seen, also after it resumes on another node.
-    SessionCommands "session-commands" SessionReads ["RP02"],
+    SessionCommands "session-commands" always or SessionReads,
     /// Scenario `resp`: a key expires when its command says, even through a node whose clock is known to be wrong.
-    CommandExpiry "command-expiry" EndsOnTime ["RP03", "RP04", "RP05", "RP12"],
+    CommandExpiry "command-expiry" disks or EndsOnTime,
     /// Scenario `resp`: listings and commands on many keys cover exactly the keys that exist.
-    ListedKeys "listed-keys" MonotonicReads ["RP10", "PL03"],
+    ListedKeys "listed-keys" disks or MonotonicReads,
     /// Scenario `resp`: the replies of a range ascend, and have exactly the keys within its bounds, with their values.
-    RangeContents "range-contents" MonotonicReads ["RG01", "RG02", "RG03", "RG04"],
+    RangeContents "range-contents" disks or MonotonicReads,
     /// Scenario `resp`: a script computes what Lua does, whichever scripts ran before it.
-    ScriptResults "script-results" NoInventedValue ["RP06", "RP09"],
+    ScriptResults "script-results" always or NoInventedValue,
     /// Scenario `resp`: every command gets a reply of its type, and fails only from the first fault until 15 s after the last.
-    CommandService "command-service" Available ["RP11"],
+    CommandService "command-service" always or Available,
     /// A test that `quorate-testing` runs finishes without a panic.
-    ApplicationTest "application-test" NoPanic [],
+    ApplicationTest "application-test" always or NoPanic,
 
     // Node identity and elections
     /// A node with an intact disk never reuses a boot number.
-    UniqueBoots "unique-boots" UniqueDots [],
+    UniqueBoots "unique-boots" disks or UniqueDots,
     /// A node does not serve from a stale copy of its disk if enough peers remember a later state.
-    RollbackDetection "rollback-detection" NothingVanishes ["H10"],
+    RollbackDetection "rollback-detection" disks or NothingVanishes,
     /// A node reports its disk truthfully, remembers what its peers have reported, and waits for them after a restart.
-    Handshake "handshake" NothingVanishes ["I03", "I05"],
+    Handshake "handshake" disks or NothingVanishes,
     /// A node applies the committed changes that it learns of, and gives a new or lagging peer the means to.
-    PeerCatchUp "peer-catch-up" Liveness ["C10", "I09"],
+    PeerCatchUp "peer-catch-up" disks or Liveness,
     /// A leader adds only voters that it has heard from, and removes one only if a majority of the rest is up to date.
-    VoterChange "voter-change" Liveness ["C22", "C23"],
+    VoterChange "voter-change" disks or Liveness,
     /// The leader replaces a voter only after 30 s of silence, and not if that gives a region, zone or rack the majority.
-    VoterRestraint "voter-restraint" NoFlapping ["RS05", "RS06", "HF20"],
+    VoterRestraint "voter-restraint" disks or NoFlapping,
     /// A member with an intact disk is not fenced, unless it is removed.
-    JustifiedFencing "justified-fencing" Liveness [],
+    JustifiedFencing "justified-fencing" disks or Liveness,
     /// A connected majority of voters elects a leader within a bounded time.
-    ElectionBound "election-bound" Liveness [],
+    ElectionBound "election-bound" disks or Liveness,
 
     // What clients saw, by real time
     /// If write quorums meet, no read returns a write that ended before another acknowledged write began, under any clocks.
-    LaterWriteWins "later-write-wins" NoLostAck ["LW01", "LW02", "LW04"],
+    LaterWriteWins "later-write-wins" disks or NoLostAck,
     /// Scenario `resp`: at most one command is told that it has removed a value, or met a condition.
-    SingleWinner "single-winner" OneEffect ["LW05", "LW06"],
+    SingleWinner "single-winner" always or OneEffect,
     /// Scenario `resp`: after `MSET`s of the same keys have succeeded, all keys have the values of one.
-    MsetWinner "mset-winner" OneEffect ["LW03", "LW07"],
+    MsetWinner "mset-winner" always or OneEffect,
     /// Scenario `resp`: a pipeline shows nothing that the same commands could not show one at a time.
-    PipelineOrder "pipeline-order" Linearizable ["PL01"],
+    PipelineOrder "pipeline-order" disks or Linearizable,
     /// A forced recovery keeps every acknowledged write that a remaining member holds in an intact and complete copy.
-    RecoveryKeepsNewest "recovery-keeps-newest" NoLostAck ["SD02"],
+    RecoveryKeepsNewest "recovery-keeps-newest" disks or NoLostAck,
     /// A cluster that has lowered its replica count for lack of members raises it once it has grown.
-    GrownReplicas "grown-replicas" Liveness ["SD03"],
+    GrownReplicas "grown-replicas" disks or Liveness,
 }
 
-/// The subject of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Invariant {
-    Property(Property),
-    Guarantee(Guarantee),
-}
-
-impl Invariant {
-    /// Returns the property under which a violation is reported.
-    pub(crate) fn property(self) -> Property {
-        match self {
-            Self::Property(property) => property,
-            Self::Guarantee(guarantee) => guarantee.property(),
-        }
-    }
-
-    /// Returns the name used in output.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Property(property) => property.name(),
-            Self::Guarantee(guarantee) => guarantee.name(),
-        }
+impl Property {
+    /// Looks up a property by name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|property| property.name() == name)
     }
 
     /// Returns whether it bounds a cost, a pace or a delay, which an overloaded cluster exceeds without harm to its data.
     pub(crate) fn is_about_performance(self) -> bool {
-        use Guarantee::{
-            EarlyRelay, FailFast, FaultLatency, HintDeadline, LocalLatency, RebuildDeadline, SlowMemberUsed,
-            StableLayout, StableService,
-        };
-
-        matches!(self.property(), Property::NoStorm | Property::TrafficAtRest | Property::PacedRepair)
-            || matches!(
-                self,
-                Self::Guarantee(
-                    EarlyRelay
-                        | FailFast
-                        | FaultLatency
-                        | SlowMemberUsed
-                        | HintDeadline
-                        | LocalLatency
-                        | RebuildDeadline
-                        | StableLayout
-                        | StableService
-                )
-            )
+        matches!(
+            self,
+            Self::NoStorm
+                | Self::MoveLimit
+                | Self::GcPace
+                | Self::JustifiedFallback
+                | Self::NeedlessWriteBack
+                | Self::OneCopy
+                | Self::TransferPace
+                | Self::TrafficAtRest
+                | Self::PacedRepair
+                | Self::EarlyRelay
+                | Self::FailFast
+                | Self::FaultLatency
+                | Self::SlowMemberUsed
+                | Self::HintDeadline
+                | Self::LocalLatency
+                | Self::RebuildDeadline
+                | Self::StableLayout
+                | Self::StableService
+        )
     }
 
-    /// Returns the description of a violation. It names a guarantee, because the report has no field for one.
-    pub(crate) fn describe(self, message: String) -> String {
-        match self {
-            Self::Property(_) => message,
-            Self::Guarantee(guarantee) => format!("{}: {message}", guarantee.name()),
-        }
-    }
-}
-
-impl From<Property> for Invariant {
-    fn from(property: Property) -> Self {
-        Self::Property(property)
-    }
-}
-
-impl From<Guarantee> for Invariant {
-    fn from(guarantee: Guarantee) -> Self {
-        Self::Guarantee(guarantee)
+    /// Returns whether it protects acknowledged writes. The operation of a violation is then the write that was lost.
+    pub(crate) fn is_about_lost_writes(self) -> bool {
+        matches!(
+            self,
+            Self::NoLostAck
+                | Self::KeyspaceIsolation
+                | Self::NoResurrection
+                | Self::GcFloor
+                | Self::GcRound
+                | Self::OldValues
+                | Self::Screening
+                | Self::RequestIdResult
+                | Self::LaterWriteWins
+                | Self::RecoveryKeepsNewest
+        )
     }
 }
 
-/// A set of properties and guarantees, as bit masks.
+/// A set of properties, as a bit mask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct InvariantSet {
-    properties: u64,
-    guarantees: u128,
-}
+pub(crate) struct PropertySet([u64; Property::ALL.len().div_ceil(64)]);
 
-impl InvariantSet {
-    pub(crate) fn insert(&mut self, invariant: impl Into<Invariant>) {
-        match invariant.into() {
-            Invariant::Property(property) => self.properties |= 1 << property as u32,
-            Invariant::Guarantee(guarantee) => self.guarantees |= 1 << guarantee as u32,
-        }
+impl PropertySet {
+    pub(crate) fn insert(&mut self, property: Property) {
+        self.0[property as usize / 64] |= 1 << (property as usize % 64);
     }
 
     pub(crate) fn extend(&mut self, other: Self) {
-        self.properties |= other.properties;
-        self.guarantees |= other.guarantees;
+        self.0.iter_mut().zip(other.0).for_each(|(own, added)| *own |= added);
     }
 
-    pub(crate) fn iter(self) -> impl Iterator<Item = Invariant> {
-        let properties = Property::ALL.iter().filter(move |it| self.properties >> **it as u32 & 1 == 1);
-        let guarantees = Guarantee::ALL.iter().filter(move |it| self.guarantees >> **it as u32 & 1 == 1);
-        properties.copied().map(Invariant::from).chain(guarantees.copied().map(Invariant::from))
+    pub(crate) fn iter(self) -> impl Iterator<Item = Property> {
+        Property::ALL.iter().copied().filter(move |it| self.0[*it as usize / 64] >> (*it as usize % 64) & 1 == 1)
     }
 }
 
@@ -511,7 +448,7 @@ pub struct Violation {
 
 /// A violation as an oracle reports it, before its time and names are filled in.
 pub(crate) struct PendingViolation {
-    pub(crate) invariant: Invariant,
+    pub(crate) property: Property,
     pub(crate) message: String,
     /// The number of the key involved.
     pub(crate) key: Option<usize>,
@@ -538,11 +475,10 @@ impl Excusable for CheckResult {
     }
 }
 
-pub(crate) fn fail_check(invariant: impl Into<Invariant>, message: impl Into<String>) -> CheckResult {
-    let invariant = invariant.into();
-    let relies_on_disks = invariant.property().leans_on_disks();
+pub(crate) fn fail_check(property: Property, message: impl Into<String>) -> CheckResult {
+    let relies_on_disks = property.leans_on_disks();
     Err(PendingViolation {
-        invariant,
+        property,
         message: message.into(),
         key: None,
         op: None,
@@ -567,10 +503,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guarantee_is_reported_by_name_under_its_released_property() {
-        let report = |invariant: Invariant| (invariant.property(), invariant.describe("a key is missing".to_owned()));
-        let property = Property::MonotonicReads;
-        assert_eq!(report(Guarantee::ScanComplete.into()), (property, "scan-complete: a key is missing".to_owned()));
-        assert_eq!(report(property.into()), (property, "a key is missing".to_owned()));
+    fn trace_may_expect_the_own_name_or_the_stored_one() {
+        assert!(Property::StableService.is_expected_as("stable-service"));
+        assert!(Property::StableService.is_expected_as("available"));
+        assert!(!Property::StableService.is_expected_as("fault-latency"));
+        assert!(!Property::Available.is_expected_as("stable-service"));
+    }
+
+    #[test]
+    fn name_identifies_a_property_in_json_too() {
+        for &property in Property::ALL {
+            assert_eq!(Property::from_name(property.name()), Some(property));
+            assert_eq!(serde_json::to_value(property).unwrap(), property.name());
+        }
+    }
+
+    #[test]
+    fn set_tells_all_properties_apart() {
+        for &property in Property::ALL {
+            let mut set = PropertySet::default();
+            set.insert(property);
+            assert_eq!(set.iter().collect::<Vec<_>>(), [property]);
+        }
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! The other oracles expect versions never to decrease. For them, every node counts as holding the purged tombstones.
 
-use super::property::{CheckResult, Guarantee, describe_versions, fail_check, node_id_at};
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::history::OpRecord;
 use quorate_core::types::id::Epoch;
 use quorate_core::types::version::{Hlc, Record, Summary};
@@ -26,7 +26,7 @@ impl PurgeOracle {
         let purged = self.of_key(key).filter(|(purged_at, _)| *purged_at <= epoch);
         match purged.map(|(_, tombstone)| tombstone.summary().newest()).find(|version| version.hlc > floor) {
             Some(version) => fail_check(
-                Guarantee::GcFloor,
+                Property::GcFloor,
                 format!("the GC floor of epoch {epoch} is below the purged {}", describe_versions(version)),
             ),
             None => Ok(()),
@@ -58,7 +58,7 @@ impl PurgeOracle {
                 let (name, value, tombstone) =
                     (node_id_at(node), describe_versions(value), describe_versions(tombstone.summary()));
                 let message = format!("{name} has the deleted {value}, although its tombstone, {tombstone}, is purged");
-                return fail_check(Guarantee::NoResurrection, message);
+                return fail_check(Property::NoResurrection, message);
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! record alone would accept a change that was acknowledged and then skipped.
 
 use super::monotonic::MonotonicReadOracle;
-use super::property::{Excusable, Guarantee, fail_check};
+use super::property::{Excusable, Property, fail_check};
 use super::ttl::TtlOracle;
 use super::{OpState, Oracles, ViolationSink};
 use crate::exemption::Exemption;
@@ -35,7 +35,7 @@ impl Oracles {
         let is_done = matches!(response.outcome, Outcome::Stored | Outcome::Missing);
         let is_checked = is_done && *attempts == 1 && (is_change || *ttl == Some(Ttl::AsBefore));
         let Some(found) = state.queried.as_ref().filter(|_| is_checked) else { return };
-        violations.checked.insert(Guarantee::TtlChange);
+        violations.checked.insert(Property::TtlChange);
 
         if is_change && !keys[key].keyspace.sloppy {
             let result = MonotonicReadOracle::check_read(&state.floor, &self.purges.restore_summary(key, found));
@@ -62,7 +62,7 @@ impl Oracles {
             let (outcome, context) = (&response.outcome, response.context.summary());
             let message =
                 format!("a request with the TTL {ttl:?} found {found:?}, but ended as {outcome:?} with {context:?}");
-            violations.record(key, op, fail_check(Guarantee::TtlChange, message));
+            violations.record(key, op, fail_check(Property::TtlChange, message));
         }
     }
 }

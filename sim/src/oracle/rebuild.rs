@@ -5,7 +5,7 @@
 //! oracle.
 
 use super::durable::DurabilityOracle;
-use super::property::{CheckResult, Guarantee, Property, describe_versions, fail_check, node_id_at};
+use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::keys::KeyInfo;
 use quorate_core::cluster::{ReplicaSlot, Replicas};
 use quorate_core::types::id::Epoch;
@@ -95,7 +95,7 @@ impl NewReplicaOracle {
             if let Some(node) = in_sync().find(|node| is_intact(*node) && !durable.held(*node, key).covers(held)) {
                 let (node, held, source) = (node_id_at(node), describe_versions(held), node_id_at(*source));
                 return fail_check(
-                    Guarantee::SafeShrink,
+                    Property::SafeShrink,
                     format!("the partition has shrunk, but {node} lacks {held}, which {source} held"),
                 );
             }

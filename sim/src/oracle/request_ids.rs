@@ -1,7 +1,7 @@
 //! Request ID oracle: a write never gets the result of another write with the same ID, an ID that was never issued is
 //! refused, and a valid ID is not.
 
-use super::property::{CheckResult, Guarantee, Property, describe_versions, fail_check};
+use super::property::{CheckResult, Property, describe_versions, fail_check};
 use super::{OpState, Oracles};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 
@@ -21,16 +21,16 @@ impl Oracles {
         let is_first = attempts == 1;
         match response.outcome {
             Outcome::Refused(RequestRefusal::IdReused) if shares_id_with.is_none() => {
-                return fail_check(Guarantee::JustifiedRefusal, "a retry was refused as another operation");
+                return fail_check(Property::JustifiedRefusal, "a retry was refused as another operation");
             }
             Outcome::Refused(RequestRefusal::NotRegistered) if is_first && !has_unissued_id => {
-                return fail_check(Guarantee::JustifiedRefusal, "a valid client ID was refused as not registered");
+                return fail_check(Property::JustifiedRefusal, "a valid client ID was refused as not registered");
             }
             Outcome::Stored | Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. }
                 if is_first && has_unissued_id =>
             {
                 let message = "a client ID from a future boot was accepted, so its eviction would block later clients";
-                return fail_check(Guarantee::ClientIdCheck, message);
+                return fail_check(Property::ClientIdCheck, message);
             }
             // Its version is the newest one that the query has seen, not one of its own.
             Outcome::Unavailable(_) => return Ok(()),
@@ -54,6 +54,6 @@ impl Oracles {
         let (version, other) = (describe_versions(response.version), self.ops[other as usize].number);
         let message =
             format!("a write ended as {:?} with {version}, which op {other} got under that ID", response.outcome);
-        fail_check(Guarantee::RequestIdResult, message)
+        fail_check(Property::RequestIdResult, message)
     }
 }

@@ -3,7 +3,7 @@
 use super::acked_writes::AckedWriteOracle;
 use super::availability::AvailabilityOracle;
 use super::election::ElectionOracle;
-use super::property::{Guarantee, PendingViolation, Property, fail_check, node_id_at};
+use super::property::{PendingViolation, Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety, whole_states};
 use crate::exemption::Exemption;
@@ -421,7 +421,7 @@ impl Oracles {
                      remember a later state of it",
                     node_id_at(node)
                 );
-                violations.record(None, None, fail_check(Guarantee::RollbackDetection, message));
+                violations.record(None, None, fail_check(Property::RollbackDetection, message));
             }
             Observation::OpenFailed { node, reason: why } => {
                 violations.record(None, None, self.wal_loss.check_open_failure(node, &why))
@@ -492,14 +492,14 @@ impl Oracles {
                 self.service_level = None;
                 self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
-            Observation::OperationFailed { guarantee, reason } => {
+            Observation::OperationFailed { property, reason } => {
                 let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
-                violations.record(None, None, fail_check(guarantee, reason).map_err(unexcused));
+                violations.record(None, None, fail_check(property, reason).map_err(unexcused));
             }
             Observation::FrameMishandled { reason: why } => {
                 violations.record(None, None, fail_check(Property::SoundFrames, why))
             }
-            Observation::TimedOut { invariant, reason } => violations.record(None, None, fail_check(invariant, reason)),
+            Observation::TimedOut { property, reason } => violations.record(None, None, fail_check(property, reason)),
             Observation::Quiesced { span, ops, sent } => {
                 violations.record(None, None, self.traffic.check_convergence(span, ops, sent))
             }

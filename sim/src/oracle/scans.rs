@@ -7,7 +7,7 @@
 //! - A listed key must be at least as new as its floor at the start of the page, with values that clients wrote.
 //! - An omitted key needs a delete or an expiry that is at least as new as its floor at the start of the scan.
 
-use super::property::{CheckResult, Guarantee, describe_versions, fail_check};
+use super::property::{CheckResult, Property, describe_versions, fail_check};
 use super::ttl::TtlOracle;
 use super::{Oracles, ViolationSink};
 use crate::digest::value_hash;
@@ -120,7 +120,7 @@ impl Oracles {
                 }
                 None if is_required => {
                     let message = "a scan omitted a key that was present before it began and has not been deleted";
-                    fail_check(Guarantee::ScanComplete, message)
+                    fail_check(Property::ScanComplete, message)
                 }
                 None => {
                     evidence.has_deleted_key |= floor.state > 0 || !floor.versions.is_absent();
@@ -201,7 +201,7 @@ impl Oracles {
     ) -> CheckResult {
         let listed = describe_versions(entry.version);
         if entry.values.is_empty() || entry.values.len() > 1 && info.versions != Versions::Replica {
-            return fail_check(Guarantee::ScanValues, format!("a scan listed {} values", entry.values.len()));
+            return fail_check(Property::ScanValues, format!("a scan listed {} values", entry.values.len()));
         }
         if info.is_chained() {
             let value = &entry.values[0];
@@ -212,7 +212,7 @@ impl Oracles {
                     && state.expires_at() == value.expires_at
             });
             let message = format!("a scan listed {listed}, which is outdated, uncommitted or has another content");
-            return if matches { Ok(()) } else { fail_check(Guarantee::ScanFresh, message) };
+            return if matches { Ok(()) } else { fail_check(Property::ScanFresh, message) };
         }
         let purged = self.purges.restore_summary(key, &Summary::ABSENT).newest();
         // A sibling can be older than a concurrent deletion whose tombstone is purged.
@@ -220,7 +220,7 @@ impl Oracles {
         if newest < floor.versions.newest() {
             let newer = describe_versions(floor.versions.newest());
             let message = format!("a scan listed {listed} although {newer} was acknowledged or read before the page");
-            return fail_check(Guarantee::ScanFresh, message);
+            return fail_check(Property::ScanFresh, message);
         }
         for value in &entry.values {
             self.values.check_read(key, entry.version, answer.has_values.then(|| value_hash(&value.value)))?;
@@ -235,7 +235,7 @@ impl Oracles {
         match info.versions {
             Versions::Replica if answer.has_values => self.check_siblings(key, floor, entry, answer.coordinator),
             Versions::Clock | Versions::Quorum if !self.dots.is_value(key, entry.version) => {
-                fail_check(Guarantee::ScanValues, format!("a scan listed {listed}, which wrote no value"))
+                fail_check(Property::ScanValues, format!("a scan listed {listed}, which wrote no value"))
             }
             Versions::Replica | Versions::Clock | Versions::Quorum | Versions::Head => Ok(()),
         }
@@ -246,7 +246,7 @@ impl Oracles {
         let listed: Vec<u32> = entry.values.iter().filter_map(put_of).collect();
         if let Some(put) = self.required_siblings(key, floor, coordinator).find(|put| !listed.contains(put)) {
             let message = format!("a scan omitted the sibling of op {}, which no write has seen", self.number_of(put));
-            return fail_check(Guarantee::ScanComplete, message);
+            return fail_check(Property::ScanComplete, message);
         }
         // A put with several versions is replaced only under those that the writer saw. A TTL change writes the value
         // again under a version of its own.
@@ -259,7 +259,7 @@ impl Oracles {
             Some(put) => {
                 let message =
                     format!("a scan listed the sibling of op {}, which was replaced before", self.number_of(put));
-                fail_check(Guarantee::ScanFresh, message)
+                fail_check(Property::ScanFresh, message)
             }
             None => Ok(()),
         }
@@ -281,7 +281,7 @@ fn check_bounds(keys: &Keys, answer: &AnsweredPage<'_>, is_covered: impl Fn(&Key
     } else {
         return Ok(());
     };
-    fail_check(Guarantee::ScanPaging, format!("the page of a scan at cursor {cursor} {problem}"))
+    fail_check(Property::ScanPaging, format!("the page of a scan at cursor {cursor} {problem}"))
 }
 
 /// Returns the least number of replicas that a scan reads. This is computed independently of the core.

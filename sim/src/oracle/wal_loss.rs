@@ -4,7 +4,7 @@
 //! open its store, or be fenced. Damage to an earlier disk does not justify mistaking a new incarnation for a stale
 //! copy of the node.
 
-use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::io::effect::FenceReason;
 use quorate_core::io::message::IdentityRefusal;
 use quorate_core::storage::wal;
@@ -152,7 +152,7 @@ impl WalLossOracle {
             return Ok(());
         }
         let message = format!("{} is fenced ({reason:?}) although its disk was not damaged", node_id_at(node));
-        fail_check(Guarantee::JustifiedFencing, message)
+        fail_check(Property::JustifiedFencing, message)
     }
 }
 

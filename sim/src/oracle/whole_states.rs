@@ -2,7 +2,7 @@
 //!
 //! `steps/streams.rs` does the same for transfers, and `steps/records.rs` accounts for the values of a merged record.
 
-use super::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::io::storage_op::Step;
 use quorate_core::storage::store::MapTree;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
@@ -59,10 +59,7 @@ pub(super) fn check_merge(node: usize, old: &Summary, incoming: &Summary, new: &
     {
         return Ok(());
     }
-    fail_check(
-        Guarantee::ExactMerge,
-        format!("{} merges {incoming:?} into {old:?}, and gets {new:?}", node_id_at(node)),
-    )
+    fail_check(Property::ExactMerge, format!("{} merges {incoming:?} into {old:?}, and gets {new:?}", node_id_at(node)))
 }
 
 /// Checks that each row that only acknowledged writes have touched is unchanged, or reported as lost.
@@ -81,5 +78,5 @@ pub(super) fn check_replay(node: usize, before: &MapTree, after: &MapTree, fault
         }
         None => return Ok(()),
     };
-    fail_check(Guarantee::ExactReplay, format!("{} has replayed its WAL, but {difference}", node_id_at(node)))
+    fail_check(Property::ExactReplay, format!("{} has replayed its WAL, but {difference}", node_id_at(node)))
 }

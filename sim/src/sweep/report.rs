@@ -2,7 +2,7 @@
 
 use super::runner::Summary;
 use super::summary::Tally;
-use crate::audit::{exemption_counts, guarantee_counts};
+use crate::audit::exemption_counts;
 use crate::oracle::Property;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,15 +19,22 @@ pub struct SweepReport {
     /// For each activity, how often each kind of event happened during it.
     #[serde(default)]
     pub pairs: BTreeMap<String, BTreeMap<String, u64>>,
-    /// The number of seeds that checked each guarantee.
-    #[serde(default)]
-    pub guarantees: BTreeMap<String, u64>,
     /// The number of seeds that used each exemption.
     #[serde(default)]
     pub exemptions: BTreeMap<String, u64>,
     /// Whether the sweep was interrupted by its own time limit, which is no failure. A merge needs all seeds.
     #[serde(skip)]
     pub is_out_of_time: bool,
+}
+
+/// The JSON form of a report.
+#[derive(Serialize, Deserialize)]
+struct StoredReport {
+    #[serde(flatten)]
+    report: SweepReport,
+    /// The same as `checked`. In a report of an earlier release, each has only some of the properties.
+    #[serde(default)]
+    guarantees: BTreeMap<String, u64>,
 }
 
 impl SweepReport {
@@ -38,9 +45,8 @@ impl SweepReport {
         for (activity, event, count) in summary.audit.pairs.cells() {
             pairs.entry(activity.to_owned()).or_default().insert(event.to_owned(), count);
         }
-        let guarantees = guarantee_counts(&summary.audit).map(|(it, runs)| (it.name().to_owned(), runs)).collect();
         let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| (it.name().to_owned(), runs)).collect();
-        Self { tally, checked: checked.collect(), pairs, guarantees, exemptions, is_out_of_time: false }
+        Self { tally, checked: checked.collect(), pairs, exemptions, is_out_of_time: false }
     }
 
     /// See [`Tally::read`].
@@ -49,12 +55,17 @@ impl SweepReport {
     /// Returns a message if `text` is not a sweep report, or has an unsupported format version.
     pub fn read(text: &str) -> Result<Self, String> {
         Tally::read(text)?;
-        serde_json::from_str(text).map_err(|error| format!("not a sweep report: {error}"))
+        let stored: StoredReport =
+            serde_json::from_str(text).map_err(|error| format!("not a sweep report: {error}"))?;
+        let mut report = stored.report;
+        report.checked.extend(stored.guarantees);
+        Ok(report)
     }
 
     /// See [`Tally::write`].
     pub fn write(&self) -> String {
-        serde_json::to_string_pretty(self).expect("a report is serializable") + "\n"
+        let stored = StoredReport { report: self.clone(), guarantees: self.checked.clone() };
+        serde_json::to_string_pretty(&stored).expect("a report is serializable") + "\n"
     }
 
     /// See [`Tally::add`].
@@ -66,7 +77,6 @@ impl SweepReport {
         self.tally.add(&other.tally)?;
         if is_new {
             add_counts(&mut self.checked, &other.checked);
-            add_counts(&mut self.guarantees, &other.guarantees);
             add_counts(&mut self.exemptions, &other.exemptions);
             for (activity, events) in &other.pairs {
                 add_counts(self.pairs.entry(activity.clone()).or_default(), events);

@@ -14,7 +14,7 @@ use crate::history::OpRecord;
 use crate::keys::Keys;
 use crate::layout::Layout;
 use crate::oracle::{
-    Invariant, Observation, Oracles, PendingViolation, Property, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
+    Observation, Oracles, PendingViolation, Property, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
 };
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_core::cluster::ClusterState;
@@ -177,9 +177,9 @@ impl Context {
         }
     }
 
-    /// Records that a probe has checked a property or a guarantee.
-    pub(crate) fn mark_checked(&mut self, invariant: impl Into<Invariant>) {
-        self.observe(Observation::Checked(invariant.into()));
+    /// Records that a probe has checked a property.
+    pub(crate) fn mark_checked(&mut self, property: Property) {
+        self.observe(Observation::Checked(property));
     }
 
     /// Counts a fault or a check that is left out. Returns false if the plan has turned the exemption off.
@@ -198,11 +198,10 @@ impl Context {
     }
 
     fn record_violations(&mut self, found: Vec<PendingViolation>) {
-        for PendingViolation { invariant, message, key, op, other, .. } in found {
+        for PendingViolation { property, message, key, op, other, .. } in found {
             let key = key.map(|key| self.keys[key].name.clone());
             let ops = op.into_iter().chain(other).map(|op| self.oracles.number_of(op)).collect();
-            let words = invariant.describe(message);
-            self.violations.push(Violation { property: invariant.property(), key, words, at: self.now, ops });
+            self.violations.push(Violation { property, key, words: message, at: self.now, ops });
         }
     }
 

@@ -5,7 +5,7 @@
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use crate::oracle::{Guarantee, Invariant, Violation};
+use crate::oracle::{Property, Violation};
 use quorate_core::Input;
 use quorate_core::io::input::Request;
 use quorate_traces::Plan;
@@ -59,9 +59,8 @@ pub(super) fn on_end(cx: &mut Context) {
     let Some(calls) = cx.frontend.as_ref().filter(|calls| calls.matches_recording()) else { return };
     let Some((name, message)) = calls.plan.end.as_ref().and_then(|end| end.violation.as_ref()) else { return };
 
-    let known = Guarantee::ALL.iter().copied().find(|guarantee| guarantee.name() == name);
-    let invariant = Invariant::from(known.unwrap_or(Guarantee::ApplicationTest));
+    let property = Property::from_name(name).unwrap_or(Property::ApplicationTest);
     let note = if calls.responses.is_none() { " (as recorded: a replay runs only the nodes)" } else { "" };
-    let words = invariant.describe(format!("{message}{note}"));
-    cx.violations.push(Violation { property: invariant.property(), key: None, words, at: cx.now, ops: Vec::new() });
+    let words = format!("{message}{note}");
+    cx.violations.push(Violation { property, key: None, words, at: cx.now, ops: Vec::new() });
 }

@@ -5,7 +5,7 @@ use super::machine::hosts::Hosts;
 use super::service::ConfigService;
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
-use crate::oracle::{Guarantee, Observation};
+use crate::oracle::{Observation, Property};
 use quorate_core::Input;
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::{Key, PartitionRef};
@@ -38,7 +38,7 @@ impl Hosts {
         let host = &mut self.all[node];
         let (row, has_siblings) = candidates.swap_remove(host.rng.below(candidates.len() as u64) as usize);
         cx.hit_coverage_point("host: a stored value is damaged");
-        cx.mark_checked(Guarantee::ValueRepair);
+        cx.mark_checked(Property::ValueRepair);
         if has_siblings {
             // A logged write that keeps the damaged sibling fails, and a replay then reports the row as lost.
             cx.observe(Observation::DiskDamaged { node, is_wal_intact: true });

@@ -190,7 +190,8 @@ fn check(file: PathBuf, console: &Console) -> TraceCheck {
     let report = run(&trace.plan);
     let property = report.first().map(|violation| violation.property.name());
     let expected = &trace.expect;
-    let same_property = expected.property.as_deref().is_none_or(|expected| property == Some(expected));
+    let is_violated = |name| report.first().is_some_and(|violation| violation.property.is_expected_as(name));
+    let same_property = expected.property.as_deref().is_none_or(is_violated);
     let problem = if report.verdict != expected.verdict || !same_property {
         let message = match report.first() {
             Some(violation) => violation.words.as_str(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use quorate_client::internal::connection::{Connection as Wire, Reply};
-use quorate_sim::internal::Guarantee::{CommandEffect, CommandService};
+use quorate_sim::Property::{CommandEffect, CommandService};
 
 use super::connection::{Answer, Command, Connection, Outcome, command, number, require_service, text};
 use super::context::{CheckResult, Context};

@@ -5,7 +5,7 @@
 use futures::future::{join_all, try_join_all};
 use quorate_client::Expected;
 use quorate_client::internal::connection::Reply;
-use quorate_sim::internal::Guarantee::CommandEffect;
+use quorate_sim::Property::CommandEffect;
 
 use super::connection::{Answer, Connection, Outcome, command, integer, require_service, text};
 use super::context::{CheckResult, Context};

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use quorate_client::Error;
 use quorate_client::internal::ByteStream;
 use quorate_client::internal::connection::{Connection as Wire, Reply};
-use quorate_sim::internal::Guarantee::CommandService;
+use quorate_sim::Property::CommandService;
 use tokio::time::timeout_at;
 
 use super::context::{CheckResult, Context, Violation};

@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use quorate_server::config::Sections;
-use quorate_sim::internal::{CLIENTS_START, Exemption, Findings, Guarantee};
+use quorate_sim::Property;
+use quorate_sim::internal::{CLIENTS_START, Exemption, Findings};
 use quorate_traces::Plan;
 use tokio::time::sleep;
 
@@ -14,7 +15,7 @@ use crate::sim::Sim;
 pub(super) const SPAN: u64 = 8 * ROUND;
 const ROUND: u64 = 600_000;
 
-pub(super) type Violation = (Guarantee, String);
+pub(super) type Violation = (Property, String);
 pub(super) type CheckResult<T = ()> = Result<T, Violation>;
 
 pub(super) struct Context {
@@ -74,13 +75,13 @@ impl Context {
         choices[self.below(choices.len())]
     }
 
-    /// Records that a guarantee has been tested, and fails unless it `holds`.
-    pub(super) fn require(&self, guarantee: Guarantee, holds: bool, describe: impl FnOnce() -> String) -> CheckResult {
+    /// Records that a property has been tested, and fails unless it `holds`.
+    pub(super) fn require(&self, property: Property, holds: bool, describe: impl FnOnce() -> String) -> CheckResult {
         let checked = &mut self.findings.borrow_mut().checked;
-        if !checked.contains(&guarantee) {
-            checked.push(guarantee);
+        if !checked.contains(&property) {
+            checked.push(property);
         }
-        holds.ok_or_else(|| (guarantee, describe()))
+        holds.ok_or_else(|| (property, describe()))
     }
 
     /// Counts a use of an exemption. Returns false if the plan has turned it off.

@@ -2,7 +2,7 @@
 //!
 //! The times are minutes ahead, so the keys must exist. The default scenario checks that they end on time.
 
-use quorate_sim::internal::Guarantee::CommandExpiry;
+use quorate_sim::Property::CommandExpiry;
 use quorate_sim::internal::{Exemption, WALL_CLOCK_START};
 use quorate_traces::{Fault, FaultKind};
 

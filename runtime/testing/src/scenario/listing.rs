@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::internal::connection::Reply;
-use quorate_sim::internal::Guarantee::ListedKeys;
+use quorate_sim::Property::ListedKeys;
 
 use super::connection::{Answer, Connection, NOT_ATOMIC, Outcome, command, integer, items, ok, text, texts};
 use super::context::{CheckResult, Context};

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 
 use futures::future::{join, try_join_all};
 use quorate_client::internal::connection::Reply;
-use quorate_sim::internal::Guarantee::CommandEffect;
+use quorate_sim::Property::CommandEffect;
 
 use super::connection::{Answer, Command, Connection, Outcome, command, eval, integer, items, ok, text};
 use super::context::{CheckResult, Context};

@@ -4,8 +4,8 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `context`, `connection` | the clients' schedule and findings; pipelines, and the guarantee `command-service` |
-//! | `order` | the guarantee `command-order` |
+//! | `context`, `connection` | the clients' schedule and findings; pipelines, and the property `command-service` |
+//! | `order` | the property `command-order` |
 //! | `log` | appends to one chain key: plain, in `MULTI`, after `WATCH`, by scripts and by the Rust client |
 //! | `registers` | pipelined reads and writes of several linearizable keys |
 //! | `pipelines` | pipelines on several keys, which must show nothing that single commands could not |

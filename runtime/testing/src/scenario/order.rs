@@ -1,6 +1,6 @@
-//! The guarantee `command-order`, for a key whose states have rising numbers.
+//! The property `command-order`, for a key whose states have rising numbers.
 
-use quorate_sim::internal::Guarantee::CommandOrder;
+use quorate_sim::Property::CommandOrder;
 
 use super::connection::Answer;
 use super::context::{CheckResult, Context};

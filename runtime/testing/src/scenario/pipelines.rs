@@ -12,7 +12,7 @@
 
 use futures::future::try_join_all;
 use quorate_client::internal::connection::Reply;
-use quorate_sim::internal::Guarantee::PipelineOrder;
+use quorate_sim::Property::PipelineOrder;
 
 use super::connection::{Answer, Command, Connection, command, eval, integer, items, text, texts};
 use super::context::{CheckResult, Context};

@@ -4,7 +4,7 @@
 
 use quorate_client::internal::connection::Reply;
 use quorate_client::{Client, Error};
-use quorate_sim::internal::Guarantee::RangeContents;
+use quorate_sim::Property::RangeContents;
 
 use super::connection::{Answer, Connection, Outcome, command, items, require_service, text};
 use super::context::{CheckResult, Context};

@@ -1,7 +1,7 @@
 //! Several clients write the fields of one record with `MSET`, at once or in turn, and then one reads them all.
 
 use futures::future::try_join_all;
-use quorate_sim::internal::Guarantee::{LaterWriteWins, MsetWinner};
+use quorate_sim::Property::{LaterWriteWins, MsetWinner};
 
 use super::connection::{Answer, Connection, NOT_ATOMIC, Outcome, command, ok, texts};
 use super::context::{CheckResult, Context};

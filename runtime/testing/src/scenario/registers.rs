@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
-use quorate_sim::internal::Guarantee::CommandEffect;
+use quorate_sim::Property::CommandEffect;
 
 use super::connection::{Answer, Command, Connection, command, items, number, ok};
 use super::context::{CheckResult, Context};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_sim::internal::Guarantee::ScriptResults;
+use quorate_sim::Property::ScriptResults;
 
 use super::connection::{Connection, command, eval, integer, text};
 use super::context::{CheckResult, Context};

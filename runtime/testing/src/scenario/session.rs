@@ -8,7 +8,7 @@ use quorate_traces::FaultKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::internal::connection::Reply;
-use quorate_sim::internal::Guarantee::SessionCommands;
+use quorate_sim::Property::SessionCommands;
 
 use super::connection::{Answer, Command, Connection, command, items, number, ok, text};
 use super::context::{CheckResult, Context};

@@ -1,6 +1,6 @@
 //! A client gives a key two values, and reads it with the commands that can describe only one. Each of them must fail.
 
-use quorate_sim::internal::Guarantee::CommandEffect;
+use quorate_sim::Property::CommandEffect;
 
 use super::connection::{Command, Connection, command, texts};
 use super::context::{CheckResult, Context};

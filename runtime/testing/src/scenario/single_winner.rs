@@ -1,7 +1,7 @@
 //! Several clients try at once to delete one value, or to meet one condition. At most one may be told that it has.
 
 use futures::future::{try_join, try_join_all};
-use quorate_sim::internal::Guarantee::SingleWinner;
+use quorate_sim::Property::SingleWinner;
 
 use super::connection::{Answer, Connection, command, integer};
 use super::context::{CheckResult, Context};

@@ -5,7 +5,7 @@
 
 use quorate_client::internal::connection::Reply;
 use quorate_core::types::id::NodeId;
-use quorate_sim::internal::Guarantee::{CommandEffect, CommandService};
+use quorate_sim::Property::{CommandEffect, CommandService};
 
 use super::connection::{Command, Connection, Outcome, TOO_LARGE, command, eval, integer, items};
 use super::context::{CheckResult, Context};

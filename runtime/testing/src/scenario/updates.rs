@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use quorate_client::internal::connection::Reply;
-use quorate_sim::internal::Guarantee::CommandEffect;
+use quorate_sim::Property::CommandEffect;
 
 use super::connection::{Answer, Connection, Outcome, command, texts};
 use super::context::{CheckResult, Context};

@@ -7,7 +7,7 @@ use super::requests::{Assessment, Duty, EXEMPTIONS, Request};
 use crate::exemption::{Exemption, ExemptionSet};
 use crate::keys::{KeyInfo, Keys};
 use crate::oracle::ViolationSink;
-use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Excusable, Property, fail_check, node_id_at};
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::Outcome;
 use quorate_core::types::id::{NodeId, PartitionRef};
@@ -65,9 +65,9 @@ impl ServiceLevelOracle {
 
         let Some(duty) = duty.filter(|_| duty == current) else { return false };
         found.checked.insert(match duty {
-            Duty::Serve => Guarantee::StableService,
-            Duty::RefuseAtOnce => Guarantee::FailFast,
-            Duty::RefuseLevel => Guarantee::ConfirmedReplicas,
+            Duty::Serve => Property::StableService,
+            Duty::RefuseAtOnce => Property::FailFast,
+            Duty::RefuseLevel => Property::ConfirmedReplicas,
         });
         let has_lost_head = request.head.is_some() && request.head != head_of(cluster, &keys[request.key]);
         let is_exclusion_slow = 2 * self.conditions.timeouts.election > self.conditions.timeouts.request;
@@ -78,12 +78,12 @@ impl ServiceLevelOracle {
                 has_lost_head && at < request.at + self.conditions.timeouts.request / 2,
             );
         if self.is_fault_free {
-            found.checked.insert(Guarantee::LocalLatency);
+            found.checked.insert(Property::LocalLatency);
             result = result.and_then(|()| {
                 self.costs.check_latency(&self.conditions, cluster, (&request, &keys[request.key]), at - request.at)
             });
         } else if let Some(limit) = self.latency_limit(keys, &request, cluster).filter(|_| duty == Duty::Serve) {
-            found.checked.insert(Guarantee::FaultLatency);
+            found.checked.insert(Property::FaultLatency);
             result = result.and_then(|()| check_latency(at, &request, limit));
         }
         found.record(request.key, request.op, result);
@@ -150,15 +150,15 @@ fn check_outcome(at: u64, request: &Request, duty: Duty, outcome: &Outcome) -> C
     let is_success = matches!(outcome, Outcome::Values(_) | Outcome::Missing | Outcome::Stored);
     match duty {
         Duty::Serve if is_failure(outcome) => {
-            fail_check(Guarantee::StableService, format!("{what} with {outcome:?}, although all that it needs is up"))
+            fail_check(Property::StableService, format!("{what} with {outcome:?}, although all that it needs is up"))
         }
         Duty::RefuseAtOnce if at > request.at => {
             let message =
                 format!("{what} only after {} µs, although its replicas have long been down", at - request.at);
-            fail_check(Guarantee::FailFast, message)
+            fail_check(Property::FailFast, message)
         }
         Duty::RefuseLevel if is_success => fail_check(
-            Guarantee::ConfirmedReplicas,
+            Property::ConfirmedReplicas,
             format!("{what}, although too few of its replicas are full members"),
         ),
         Duty::Serve | Duty::RefuseAtOnce | Duty::RefuseLevel => Ok(()),
@@ -171,5 +171,5 @@ fn check_latency(at: u64, request: &Request, limit: u64) -> CheckResult {
         return Ok(());
     }
     let message = format!("{via} took {elapsed} µs for a request that fast nodes can serve in {limit} µs");
-    fail_check(Guarantee::FaultLatency, message)
+    fail_check(Property::FaultLatency, message)
 }

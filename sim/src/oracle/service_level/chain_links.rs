@@ -3,7 +3,7 @@
 
 use super::SentMessage;
 use super::conditions::{Conditions, SECOND, index};
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
 use quorate_core::io::message::{ChainId, ChainMessage};
 use quorate_core::types::id::{PartitionRef, RequestId};
@@ -94,17 +94,17 @@ impl ChainLinks {
                     return Ok(());
                 }
                 let message = format!("{} has tried a cut link twice without a relay", node_id_at(sent.from));
-                fail_check(Guarantee::EarlyRelay, message)
+                fail_check(Property::EarlyRelay, message)
             }
             _ => Ok(()),
         }
     }
 
-    /// Returns the guarantee that a message has put to the test in [`Self::check`].
-    pub(super) fn tested_by(&self, from: usize, message: &ChainMessage) -> Option<Guarantee> {
+    /// Returns the property that a message has put to the test in [`Self::check`].
+    pub(super) fn tested_by(&self, from: usize, message: &ChainMessage) -> Option<Property> {
         match message {
-            ChainMessage::Knock { .. } if self.members.get(&from)?.exclusions >= 4 => Some(Guarantee::RejoinBackoff),
-            ChainMessage::Order { request_id, .. } => self.tries.get(request_id)?.map(|_| Guarantee::EarlyRelay),
+            ChainMessage::Knock { .. } if self.members.get(&from)?.exclusions >= 4 => Some(Property::RejoinBackoff),
+            ChainMessage::Order { request_id, .. } => self.tries.get(request_id)?.map(|_| Property::EarlyRelay),
             _ => None,
         }
     }
@@ -121,7 +121,7 @@ impl ChainLinks {
             return Ok(());
         }
         let message = format!("{} sends the new update {sequence} while {group} {id} is reordered", node_id_at(node));
-        fail_check(Guarantee::ChainPlacement, message)
+        fail_check(Property::ChainPlacement, message)
     }
 
     /// Checks that the wait has grown by the fourth exclusion in a row. It is one election timeout after the second.
@@ -135,7 +135,7 @@ impl ChainLinks {
                     node_id_at(node),
                     at - excluded_at
                 );
-                fail_check(Guarantee::RejoinBackoff, message)
+                fail_check(Property::RejoinBackoff, message)
             }
             _ => Ok(()),
         }

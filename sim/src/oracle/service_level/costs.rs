@@ -3,7 +3,7 @@
 use super::conditions::{Conditions, index};
 use super::requests::{PHASES_MAX, Request};
 use crate::keys::KeyInfo;
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::message::ChainId;
 use quorate_core::types::id::PartitionRef;
@@ -57,7 +57,7 @@ impl Costs {
             return Ok(());
         }
         let message = format!("region {region} was sent {copies} large values; {} were needed", self.copies_allowed);
-        fail_check(Guarantee::OneCopy, message)
+        fail_check(Property::OneCopy, message)
     }
 
     /// Checks that a chain member sends each update once.
@@ -67,7 +67,7 @@ impl Costs {
         }
         let (from, ChainId { group, partition, .. }) = (node_id_at(from), chain);
         fail_check(
-            Guarantee::OneCopy,
+            Property::OneCopy,
             format!("{from} resends update {sequence} of {group} {partition}, although none was lost"),
         )
     }
@@ -92,7 +92,7 @@ impl Costs {
             return Ok(());
         }
         let via = node_id_at(request.via);
-        fail_check(Guarantee::LocalLatency, format!("{via} took {elapsed} µs for {what}; the limit is {limit} µs"))
+        fail_check(Property::LocalLatency, format!("{via} took {elapsed} µs for {what}; the limit is {limit} µs"))
     }
 
     /// Returns whether a chain member has served reads for long enough to hold a lease, with no write to wait for.

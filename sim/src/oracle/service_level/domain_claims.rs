@@ -4,7 +4,7 @@
 //! to lose a domain that was not named also tests the claim with requests.
 
 use super::conditions::{Conditions, index, members};
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use bytes::Bytes;
 use quorate_core::Service;
 use quorate_core::cluster::{ClusterState, Metadata, critical_domains};
@@ -51,7 +51,7 @@ impl DomainClaims {
         if named == truth {
             return Ok(());
         }
-        fail_check(Guarantee::CriticalDomains, format!("the status names {named:?} instead of {truth:?}"))
+        fail_check(Property::CriticalDomains, format!("the status names {named:?} instead of {truth:?}"))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::ServiceLevelOracle;
 use super::conditions::{Conditions, LOG_SETTLE_TIME, REGIONAL_VERSION, index, members};
-use crate::oracle::property::{CheckResult, Guarantee, fail_check};
+use crate::oracle::property::{CheckResult, Property, fail_check};
 use quorate_core::cluster::{ClusterState, Metadata};
 use quorate_core::types::id::{NodeId, PartitionRef};
 
@@ -47,7 +47,7 @@ impl ServiceLevelOracle {
             }
             None => return Ok(()),
         };
-        fail_check(Guarantee::StableLayout, format!("{what} change, {stable_for} µs after the last fault or start"))
+        fail_check(Property::StableLayout, format!("{what} change, {stable_for} µs after the last fault or start"))
     }
 }
 
@@ -62,10 +62,7 @@ fn check_exclusions(conditions: &Conditions, before: &ClusterState, after: &Clus
         let had_fault =
             |node: usize| conditions.were_slow.contains(&node) || conditions.had_wrong_clock.contains(&node);
         if let Some(node) = excluded.find(|node| !had_fault(index(*node))) {
-            return fail_check(
-                Guarantee::StableLayout,
-                format!("{group} {id} excludes {node}, which has had no fault"),
-            );
+            return fail_check(Property::StableLayout, format!("{group} {id} excludes {node}, which has had no fault"));
         }
     }
     Ok(())
@@ -79,7 +76,7 @@ fn check_intact_replicas(conditions: &Conditions, before: &ClusterState, after: 
         let is_out = |node: &NodeId| after.replicas(group, id).replica_on(*node).is_some_and(|slot| !slot.counted);
         let in_sync = before.replicas(group, id).old_replicas().filter(|slot| slot.counted);
         if let Some(node) = in_sync.map(|slot| slot.node).filter(is_out).find(is_intact) {
-            return fail_check(Guarantee::SafeShrink, format!("{group} {id} gives up the intact replica of {node}"));
+            return fail_check(Property::SafeShrink, format!("{group} {id} gives up the intact replica of {node}"));
         }
     }
     Ok(())

@@ -42,7 +42,7 @@ pub(crate) use conditions::Machine;
 pub(crate) use costs::LARGE_BYTES_MIN;
 pub(crate) use status::StatusView;
 
-use super::property::{Guarantee, fail_check, node_id_at};
+use super::property::{Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use crate::layout::Layout;
@@ -172,19 +172,19 @@ impl Oracles {
             }
             ServiceEvent::Status(_) if oracle.conditions.had_charge => {}
             ServiceEvent::Status(view) => {
-                found.checked.insert(Guarantee::DiskReadiness);
-                found.checked.insert(Guarantee::TrueStatus);
+                found.checked.insert(Property::DiskReadiness);
+                found.checked.insert(Property::TrueStatus);
                 found.record(None, None, oracle.status_claims.check(at, &oracle.conditions, &view));
             }
             ServiceEvent::Configured { node, cluster } => {
-                found.checked.insert(Guarantee::StableLayout);
+                found.checked.insert(Property::StableLayout);
                 oracle.chain_links.on_applied(at, &oracle.conditions, node, cluster);
                 found.record(None, None, oracle.on_configured(at, cluster));
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
             ServiceEvent::AcceptsOldDisk { .. } if !oracle.conditions.is_exact() => {}
             ServiceEvent::AcceptsOldDisk { node, copy } => {
-                found.checked.insert(Guarantee::SavedPositions);
+                found.checked.insert(Property::SavedPositions);
                 found.record(None, None, oracle.positions.check_accepted(&oracle.conditions, node, copy));
             }
             ServiceEvent::Sent(sent) => oracle.on_sent(at, sent, found),
@@ -288,12 +288,12 @@ impl ServiceLevelOracle {
             Body::Chain(ChainMessage::Append { of, update })
                 if self.is_fault_free && !has_large_values && !self.has_gc && at >= FIRST_LAYOUT_TIME =>
             {
-                found.checked.insert(Guarantee::OneCopy);
+                found.checked.insert(Property::OneCopy);
                 found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
             }
             Body::Membership(message) => {
                 if refutations::is_full(message) {
-                    found.checked.insert(Guarantee::RefutationFirst);
+                    found.checked.insert(Property::RefutationFirst);
                 }
                 found.record(None, None, self.refutations.check(sent.from, message));
             }
@@ -307,18 +307,18 @@ impl ServiceLevelOracle {
             self.chain_links
                 .tested_by(sent.from, message)
                 .into_iter()
-                .for_each(|guarantee| found.checked.insert(guarantee));
+                .for_each(|property| found.checked.insert(property));
         }
         let region = conditions.region(sent.to);
         // These messages list keys, and hold no value however long they are.
         let has_large_value = sent.bytes >= LARGE_BYTES_MIN && !matches!(sent.body, Body::Gc(_) | Body::Repair(_));
         if has_large_value && self.is_fault_free && region != conditions.region(sent.from) {
-            found.checked.insert(Guarantee::OneCopy);
+            found.checked.insert(Property::OneCopy);
             found.record(None, None, self.costs.check_copy(region));
         }
         if !has_large_values {
             if region != conditions.region(sent.from) {
-                found.checked.insert(Guarantee::TransferPace);
+                found.checked.insert(Property::TransferPace);
             }
             found.record(None, None, self.transfers.check(at, conditions, sent, self.progress.bytes));
         }
@@ -330,12 +330,12 @@ impl ServiceLevelOracle {
             duty.is_some() && at > request.at.max(self.conditions.changed_at[request.via]) + 2 * timeout
         }) {
             let message = format!("{} has not answered a request after two timeouts", node_id_at(request.via));
-            found.record(request.key, request.op, fail_check(Guarantee::StableService, message));
+            found.record(request.key, request.op, fail_check(Property::StableService, message));
         }
         if let Some(latest) = &self.latest {
             found.record(None, None, self.progress.check(at, &self.conditions, latest, hints));
-            self.progress.awaited().for_each(|guarantee| found.checked.insert(guarantee));
-            found.checked.insert(Guarantee::CriticalDomains);
+            self.progress.awaited().for_each(|property| found.checked.insert(property));
+            found.checked.insert(Property::CriticalDomains);
             found.record(None, None, self.domain_claims.check(&self.conditions, latest));
             if self.conditions.is_exact() {
                 found.record(None, None, self.transfers.check_waiting_replicas(at, &self.conditions, hints));

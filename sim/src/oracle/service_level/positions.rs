@@ -1,7 +1,7 @@
 //! The log positions that members must have saved, and so remember after a power failure.
 
 use super::conditions::{Conditions, QUORUM_SETTLE_TIME};
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::types::id::{Incarnation, LogPosition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,7 +47,7 @@ impl SavedPositions {
         }
         let (node, witness) = (node_id_at(node), node_id_at(witness));
         fail_check(
-            Guarantee::SavedPositions,
+            Property::SavedPositions,
             format!("{witness} accepts {node} on an old disk, although it had time to save a later position"),
         )
     }

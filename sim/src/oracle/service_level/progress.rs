@@ -6,7 +6,7 @@
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONAL_VERSION, SECOND, index, members};
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
-use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Excusable, Property, fail_check, node_id_at};
 use quorate_core::Service;
 use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
 use quorate_core::types::id::PartitionRef;
@@ -96,8 +96,8 @@ impl Progress {
         });
         // One that is excused must not hide another.
         overdue.min().map_or(Ok(()), |(is_excused, work, is_slow, waited)| match is_slow {
-            true => report(Guarantee::SlowMemberUsed, work, waited).excused_by(Exemption::SlowJoiner, is_excused),
-            false => report(work.guarantee(), work, waited).excused_by(Exemption::AwaitedComparison, is_excused),
+            true => report(Property::SlowMemberUsed, work, waited).excused_by(Exemption::SlowJoiner, is_excused),
+            false => report(work.property(), work, waited).excused_by(Exemption::AwaitedComparison, is_excused),
         })
     }
 
@@ -138,12 +138,12 @@ impl Progress {
         work
     }
 
-    /// Returns the guarantees that have a deadline running.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = Guarantee> {
+    /// Returns the properties that have a deadline running.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = Property> {
         self.outstanding
             .keys()
-            .map(|work| work.guarantee())
-            .chain(self.has_slow_work.then_some(Guarantee::SlowMemberUsed))
+            .map(|work| work.property())
+            .chain(self.has_slow_work.then_some(Property::SlowMemberUsed))
     }
 
     pub(super) fn on_write(&mut self, at: u64, key: &KeyInfo, value_bytes: u64) {
@@ -338,19 +338,19 @@ fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) 
 }
 
 impl Work {
-    fn guarantee(self) -> Guarantee {
+    fn property(self) -> Property {
         match self {
-            Self::Hints { .. } => Guarantee::HintDeadline,
-            Self::Rebuild { .. } | Self::DeadReplica { .. } | Self::LeavingReplica { .. } => Guarantee::RebuildDeadline,
-            Self::DeadChainMember { .. } => Guarantee::SlowMemberUsed,
-            Self::ScatteredChain { .. } => Guarantee::ChainPlacement,
-            Self::DeadVoter { .. } | Self::CrowdedVoters => Guarantee::VoterPlacement,
-            Self::CrowdedReplica { .. } => Guarantee::ReplicaSpread,
+            Self::Hints { .. } => Property::HintDeadline,
+            Self::Rebuild { .. } | Self::DeadReplica { .. } | Self::LeavingReplica { .. } => Property::RebuildDeadline,
+            Self::DeadChainMember { .. } => Property::SlowMemberUsed,
+            Self::ScatteredChain { .. } => Property::ChainPlacement,
+            Self::DeadVoter { .. } | Self::CrowdedVoters => Property::VoterPlacement,
+            Self::CrowdedReplica { .. } => Property::ReplicaSpread,
         }
     }
 }
 
-fn report(guarantee: Guarantee, work: Work, waited: u64) -> CheckResult {
+fn report(property: Property, work: Work, waited: u64) -> CheckResult {
     let name = |PartitionRef { group, id }: PartitionRef| format!("{group} {id}");
     let problem = match work {
         Work::Hints { holder, target } => {
@@ -373,5 +373,5 @@ fn report(guarantee: Guarantee, work: Work, waited: u64) -> CheckResult {
             format!("{} has not moved off {} to a less crowded domain", name(partition), node_id_at(node))
         }
     };
-    fail_check(guarantee, format!("{problem}, although nothing has stood in the way for {waited} µs"))
+    fail_check(property, format!("{problem}, although nothing has stood in the way for {waited} µs"))
 }

@@ -1,6 +1,6 @@
 //! Checks that a burst of rumours does not displace a node's own refutation, which no other node can start.
 
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::io::message::MembershipMessage;
 use quorate_core::types::member_state::Rank;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ impl Refutations {
             (Some(rumour), _) => drop(self.0.insert(from, (rumour.rank, 1))),
             (None, Some((_, count))) if *count < TRANSMISSIONS_MIN && rumours.len() >= RUMOURS_MAX => {
                 let message = format!("{} sends {RUMOURS_MAX} other rumours ahead of its refutation", node_id_at(from));
-                return fail_check(Guarantee::RefutationFirst, message);
+                return fail_check(Property::RefutationFirst, message);
             }
             (None, _) => {}
         }

@@ -5,7 +5,7 @@
 
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, index, members};
 use super::domain_claims::{can_commit, served};
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::Service;
 use quorate_core::cluster::availability::{WriteLimits, failures_without, keyspace_health};
 use quorate_core::cluster::{ClusterState, Metadata, Stage};
@@ -56,18 +56,17 @@ impl StatusClaims {
         let at_most = select(&|peer| !(conditions.is_broken(peer) && conditions.has_accepted(node, peer)));
         let at_least = select(&|peer| conditions.is_usable(peer) && !conditions.is_full(peer));
         let is_reachable = |member: NodeId| links >> index(member) & 1 == 1;
-        let fail = |guarantee, claim: &str| {
-            fail_check(guarantee, format!("{} {claim}; it knows {limits:?}", node_id_at(node)))
-        };
+        let fail =
+            |property, claim: &str| fail_check(property, format!("{} {claim}; it knows {limits:?}", node_id_at(node)));
 
         for (keyspace, rated) in keyspaces_by_group(cluster).zip(keyspace_health(cluster, is_reachable, limits)) {
             let is_writable = |nodes| is_writable(conditions, cluster, keyspace, nodes);
             match rated.availability.unwritable {
                 0 if !is_writable(&at_most) => {
-                    return fail(Guarantee::TrueStatus, &format!("calls {:?} writable, which it is not", rated.prefix));
+                    return fail(Property::TrueStatus, &format!("calls {:?} writable, which it is not", rated.prefix));
                 }
                 1.. if is_writable(&at_least) => {
-                    return fail(Guarantee::TrueStatus, &format!("says that writes fail in {:?}", rated.prefix));
+                    return fail(Property::TrueStatus, &format!("says that writes fail in {:?}", rated.prefix));
                 }
                 _ => {}
             }
@@ -82,7 +81,7 @@ impl StatusClaims {
         };
         // Writes that fail anyway do not depend on a node that stores none.
         if is_safe && at_least.contains(&id) && !survives(&at_most) {
-            return fail(Guarantee::SafeStop, "is safe to stop by its own account, but writes depend on it");
+            return fail(Property::SafeStop, "is safe to stop by its own account, but writes depend on it");
         }
         Ok(())
     }
@@ -133,7 +132,7 @@ fn check_disk_readiness(stable_for: u64, conditions: &Conditions, view: &StatusV
         }
         _ => return Ok(()),
     };
-    fail_check(Guarantee::DiskReadiness, format!("{} {problem}", node_id_at(node)))
+    fail_check(Property::DiskReadiness, format!("{} {problem}", node_id_at(node)))
 }
 
 /// Checks that a node is not ready if all its links are very slow, and that no link is called slow without a cause.
@@ -153,5 +152,5 @@ fn check_link_readiness(stable_for: u64, conditions: &Conditions, view: &StatusV
         }
         None => return Ok(()),
     };
-    fail_check(Guarantee::TrueStatus, format!("{} {problem}", node_id_at(node)))
+    fail_check(Property::TrueStatus, format!("{} {problem}", node_id_at(node)))
 }

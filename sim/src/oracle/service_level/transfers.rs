@@ -3,7 +3,7 @@
 
 use super::SentMessage;
 use super::conditions::{Conditions, SECOND, index};
-use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::io::message::{Body, HintMessage, RepairMessage, Route, StreamMessage};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +50,7 @@ impl Transfers {
             return Ok(());
         }
         let fail = |problem: String| {
-            fail_check(Guarantee::TransferPace, format!("{} to {}: {problem}", node_id_at(from), node_id_at(to)))
+            fail_check(Property::TransferPace, format!("{} to {}: {problem}", node_id_at(from), node_id_at(to)))
         };
         match body {
             Body::Stream(StreamMessage::Batch(..)) => {
@@ -121,7 +121,7 @@ impl Transfers {
             if is_plain && !is_busy && ended_at >= Some(unblocked_at) && hints.contains(&(holder, waiting)) {
                 let [holder, target, waiting] = [holder, target, waiting].map(node_id_at);
                 let message = format!("{holder} has ended its replay to {target}, and leaves {waiting} waiting");
-                return fail_check(Guarantee::TransferPace, message);
+                return fail_check(Property::TransferPace, message);
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::topics::{CHAIN, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::ChainMinimum;
+use crate::oracle::property::Property::ChainMinimum;
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::message::{Body, ChainAnswer, ChainId, ChainMessage};
 use quorate_core::types::chain_update::Edit;

@@ -2,7 +2,7 @@
 
 use super::topics::{CHAIN, CONFIGURATION, SCAN, Topics, WRITE};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{ChainBookkeeping, ScanTerminates};
+use crate::oracle::property::Property::{ChainBookkeeping, ScanTerminates};
 use quorate_core::Effect;
 use quorate_core::types::limits::Limit;
 

@@ -1,7 +1,7 @@
 //! Damaged copy oracle: a chain member gives up its copy only if whole rows are unreadable, and not for a damaged value.
 
 use super::Check;
-use crate::oracle::property::Guarantee::ValueRepair;
+use crate::oracle::property::Property::ValueRepair;
 use quorate_core::Input;
 use quorate_core::io::storage_op::{StoreError, StoreOutcome};
 use quorate_core::types::coverage::CoveragePoint;

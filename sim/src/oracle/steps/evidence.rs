@@ -7,7 +7,7 @@
 
 use super::topics::{CHAIN, CLIENT, COORDINATOR, RAFT, REPLICA, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{FreshConfirmation, FreshLease, FreshReply};
+use crate::oracle::property::Property::{FreshConfirmation, FreshLease, FreshReply};
 use quorate_core::Effect;
 use quorate_core::io::effect::{ChainNotice, CoordinatorNotice, Notice, Outcome, PhaseKind};
 use quorate_core::io::message::scan::RowsReply;

@@ -2,7 +2,7 @@
 
 use super::Check;
 
-use crate::oracle::property::Guarantee::JustifiedExclusion;
+use crate::oracle::property::Property::JustifiedExclusion;
 
 use quorate_core::cluster::{Change, ClusterVersion, PartitionChange, Step};
 

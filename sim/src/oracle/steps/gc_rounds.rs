@@ -5,7 +5,7 @@
 
 use super::topics::{CONFIGURATION, GC, ROUND_TRIP, Topics, WRITE};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{GcPace, GcRound};
+use crate::oracle::property::Property::{GcPace, GcRound};
 use quorate_core::Input;
 use quorate_core::cluster::ReplicaSlot;
 use quorate_core::io::message::Body;

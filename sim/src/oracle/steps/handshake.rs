@@ -4,8 +4,7 @@
 
 use super::topics::{CONFIGURATION, CONNECTION, FACT, IDENTITY, MEMBER_STATE, PROPOSAL, RECEIVED, Topics};
 use super::{Check, Subscriber, fact_in};
-use crate::oracle::property::Guarantee::{Handshake, PeerCatchUp};
-use crate::oracle::property::Property::ClockForward;
+use crate::oracle::property::Property::{ClockForward, Handshake, PeerCatchUp};
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::{IdentityNotice, MembershipNotice, Notice};
 use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};

@@ -4,7 +4,7 @@
 
 use super::topics::{CHAIN, CONFIGURATION, Topics, WRITE};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{GcFloor, RecoveryIsolation};
+use crate::oracle::property::Property::{GcFloor, RecoveryIsolation};
 use quorate_core::cluster::Metadata;
 
 use quorate_core::io::message::{Body, ChainId, ChainMessage};

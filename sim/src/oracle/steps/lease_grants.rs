@@ -4,7 +4,7 @@
 
 use super::topics::{FACT, IDENTITY, RAFT, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{ExclusionProgress, LeaseSettings, LeaseWait};
+use crate::oracle::property::Property::{ExclusionProgress, LeaseSettings, LeaseWait};
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_core::io::effect::Notice;
 use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};

@@ -89,7 +89,7 @@ pub(crate) use rebuild::STRAGGLER_TIMEOUTS;
 
 use super::durable::DurabilityOracle;
 use super::observation::{NodeEvent, NodeView};
-use super::property::{Invariant, PendingViolation, Property, fail_check, node_id_at};
+use super::property::{PendingViolation, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use quorate_core::cluster::{Change, ClusterState, Entry, Replicas};
@@ -410,17 +410,17 @@ impl<'a> Check<'a> {
     /// Checks one rule. `problem` continues a sentence that starts with the node's name.
     fn require(
         &self,
-        invariant: impl Into<Invariant>,
+        property: Property,
         key: impl Into<Option<usize>>,
         holds: bool,
         problem: impl FnOnce() -> String,
     ) {
-        let invariant = invariant.into();
-        let property = invariant.property();
+        let property = property;
+        let property = property;
         let mut violations = self.violations.borrow_mut();
-        violations.checked.insert(invariant);
+        violations.checked.insert(property);
         if !holds {
-            let result = fail_check(invariant, format!("{} {}", self.id, problem()));
+            let result = fail_check(property, format!("{} {}", self.id, problem()));
             // The rules of SWIM and of refusals compare only what one process has received and sent.
             let relies_on_disks =
                 !matches!(property, Property::Available | Property::DetectionBound | Property::NoFlapping)
@@ -430,11 +430,11 @@ impl<'a> Check<'a> {
     }
 
     /// Like [`Self::require`], for a rule that no loss of data excuses.
-    fn require_always(&self, invariant: impl Into<Invariant>, holds: bool, problem: impl FnOnce() -> String) {
-        let invariant = invariant.into();
-        self.violations.borrow_mut().checked.insert(invariant);
+    fn require_always(&self, property: Property, holds: bool, problem: impl FnOnce() -> String) {
+        let property = property;
+        self.violations.borrow_mut().checked.insert(property);
         if !holds {
-            let result = fail_check(invariant, format!("{} {}", self.id, problem()));
+            let result = fail_check(property, format!("{} {}", self.id, problem()));
             let unexcused = |found| PendingViolation { relies_on_disks: false, ..found };
             self.violations.borrow_mut().record(None, None, result.map_err(unexcused));
         }

@@ -6,7 +6,7 @@ use super::move_restraint::GRACE_TIMEOUTS;
 use super::peers::Peers;
 use super::topics::{CONFIGURATION, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::MoveAbort;
+use crate::oracle::property::Property::MoveAbort;
 use quorate_core::cluster::Metadata;
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use super::peers::Peers;
 use super::restore::RestoreOracle;
 use super::topics::{CONFIGURATION, FACT, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::MoveRestraint;
+use crate::oracle::property::Property::MoveRestraint;
 use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Metadata, PartitionChange, Replicas, Stage, Step};
 use quorate_core::types::coverage::CoveragePoint;
 use quorate_core::types::id::{GroupId, NodeId, PartitionRef};

@@ -5,7 +5,7 @@
 
 use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::MoveLimit;
+use crate::oracle::property::Property::MoveLimit;
 use quorate_core::Input;
 use quorate_core::cluster::{Change, ClusterVersion, Metadata, PartitionChange, Stage, Step, Voter};
 use quorate_core::io::effect::{MembershipNotice, Notice};

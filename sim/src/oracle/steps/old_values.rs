@@ -4,7 +4,7 @@
 
 use super::topics::{CONFIGURATION, COORDINATOR, HINTS, REPLICA, Topics, WRITE};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{GcFloor, OldValues, Screening};
+use crate::oracle::property::Property::{GcFloor, OldValues, Screening};
 use quorate_core::cluster::PartitionConfig;
 use quorate_core::io::effect::{CoordinatorNotice, Notice};
 use quorate_core::io::message::{

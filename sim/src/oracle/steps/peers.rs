@@ -4,7 +4,7 @@
 
 use super::topics::{DISK, MEMBER_STATE, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::DiskReadiness;
+use crate::oracle::property::Property::DiskReadiness;
 use quorate_core::Input;
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, DiskHealth, DiskMessage};

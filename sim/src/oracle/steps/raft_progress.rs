@@ -3,7 +3,7 @@
 
 use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{PeerCatchUp, VoterChange};
+use crate::oracle::property::Property::{PeerCatchUp, VoterChange};
 use quorate_core::Input;
 use quorate_core::cluster::{Change, Entry, Voter};
 use quorate_core::io::effect::{MembershipNotice, Notice};

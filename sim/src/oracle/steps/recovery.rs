@@ -6,7 +6,7 @@
 
 use super::topics::{CONFIGURATION, FACT, PROPOSAL, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::RecoveryIsolation;
+use crate::oracle::property::Property::RecoveryIsolation;
 use quorate_core::Input;
 use quorate_core::cluster::{Change, ClusterRow, ClusterState};
 use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};

@@ -5,7 +5,7 @@
 
 use super::topics::{CLIENT, CONNECTION, MEMBER_STATE, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::JustifiedRefusal;
+use crate::oracle::property::Property::JustifiedRefusal;
 use quorate_core::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
 use quorate_core::io::input::{Command, Request};
 use quorate_core::io::message::{Body, IdentityMessage};

@@ -5,7 +5,7 @@
 
 use super::topics::{COORDINATOR, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::TimestampRenewal;
+use crate::oracle::property::Property::TimestampRenewal;
 use quorate_core::io::effect::{ClockNotice, CoordinatorNotice, Notice};
 use quorate_core::io::storage_op::{Fact, Step};
 use quorate_core::types::coverage::CoveragePoint;

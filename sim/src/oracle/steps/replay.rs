@@ -2,8 +2,7 @@
 
 use super::topics::{CONFIGURATION, CONNECTION, HINTS, PROPOSAL, STORAGE_ERROR, Topics, WRITE};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::HintReplay;
-use crate::oracle::property::Property::HintBound;
+use crate::oracle::property::Property::{HintBound, HintReplay};
 use quorate_core::Input;
 use quorate_core::cluster::Change;
 use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage, Route, Sender};

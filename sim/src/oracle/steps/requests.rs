@@ -4,8 +4,7 @@ use super::topics::{
     CLIENT, CLOCK, CONFIGURATION, CONNECTION, COORDINATOR, MEMBER_STATE, RECEIVED, REPLICA, ROUND_TRIP, SCAN, Topics,
 };
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{DelegateChoice, JustifiedFallback, JustifiedRefusal, ScanFresh};
-use crate::oracle::property::Property::BoundedLoad;
+use crate::oracle::property::Property::{BoundedLoad, DelegateChoice, JustifiedFallback, JustifiedRefusal, ScanFresh};
 use quorate_core::io::effect::{ClockNotice, MembershipNotice, Notice};
 
 use quorate_core::io::message::scan::RowsReply;

@@ -7,7 +7,7 @@ use super::topics::{
     CLIENT, CLOCK, CONFIGURATION, CONNECTION, DISK, HINTS, IDENTITY, MEMBER_STATE, RECEIVED, STORAGE_ERROR, Topics,
 };
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{JustifiedFailure, JustifiedFallback, JustifiedRefusal};
+use crate::oracle::property::Property::{JustifiedFailure, JustifiedFallback, JustifiedRefusal};
 use quorate_core::cluster::KeyLocation;
 use quorate_core::io::effect::{ClientResponse, ClockNotice, HintNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::{Command, KeyRequest, Request};

@@ -4,7 +4,7 @@
 
 use super::topics::{HINTS, STREAM, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::StreamContents;
+use crate::oracle::property::Property::StreamContents;
 use bytes::Bytes;
 use quorate_core::io::message::stream::{Batch, Pull};
 use quorate_core::io::message::{Body, HintMessage, StreamMessage};

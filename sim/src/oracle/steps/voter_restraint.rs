@@ -4,7 +4,7 @@
 use super::peers::Peers;
 use super::topics::{FACT, RAFT, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::VoterRestraint;
+use crate::oracle::property::Property::VoterRestraint;
 use quorate_core::cluster::{Change, Voter};
 use quorate_core::io::effect::{ConfigLogNotice, Notice};
 use quorate_core::io::message::{Body, ConfigLogMessage};

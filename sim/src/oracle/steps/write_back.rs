@@ -4,7 +4,7 @@
 
 use super::topics::{CONFIGURATION, COORDINATOR, REPLICA, Topics};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::NeedlessWriteBack;
+use crate::oracle::property::Property::NeedlessWriteBack;
 use quorate_core::Input;
 use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
 use quorate_core::io::input::{Command, Request};

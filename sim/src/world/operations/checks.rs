@@ -1,7 +1,7 @@
 //! The oracles for operator commands. They judge by the committed metadata and the disks, never by a node's report.
 
 use super::fleet::{Fleet, index};
-use crate::oracle::{Guarantee, Observation};
+use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_core::IdentityStatus;
@@ -128,11 +128,11 @@ fn crowded_domain(hosts: &Hosts, cluster: &ClusterState) -> Option<String> {
 
 /// Checks a healthy cluster whose replica counts nobody has chosen. It must be as safe as one that began at its size.
 pub(super) fn check_default_counts(cx: &mut Context, cluster: &ClusterState) {
-    cx.mark_checked(Guarantee::GrownReplicas);
+    cx.mark_checked(Property::GrownReplicas);
     let members = cluster.members_len();
     if let Some(config) = configs(cluster).find(|config| config.old.len() < members.min(3)) {
         let reason = format!("the cluster has grown to {members} members, but a partition is still {config:?}");
-        cx.observe(Observation::OperationFailed { guarantee: Guarantee::GrownReplicas, reason });
+        cx.observe(Observation::OperationFailed { property: Property::GrownReplicas, reason });
     }
 }
 
@@ -145,16 +145,16 @@ pub(super) fn check_change(
     after: &ClusterState,
 ) {
     let problems = [
-        (Guarantee::VersionGate, unprepared_member(hosts, before, after)),
-        (Guarantee::UniqueNames, duplicate_name(fleet, after)),
-        (Guarantee::QuorumPreserved, lost_quorum(hosts, fleet, before, after)),
-        (Guarantee::KeyspaceIsolation, regrouped_key(cx, hosts, before, after)),
-        (Guarantee::GcFloor, lowered_floor(before, after)),
-        (Guarantee::ValidSettings, invalid_keyspace(after)),
+        (Property::VersionGate, unprepared_member(hosts, before, after)),
+        (Property::UniqueNames, duplicate_name(fleet, after)),
+        (Property::QuorumPreserved, lost_quorum(hosts, fleet, before, after)),
+        (Property::KeyspaceIsolation, regrouped_key(cx, hosts, before, after)),
+        (Property::GcFloor, lowered_floor(before, after)),
+        (Property::ValidSettings, invalid_keyspace(after)),
     ];
-    problems.iter().for_each(|(guarantee, _)| cx.mark_checked(*guarantee));
-    for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
-        cx.observe(Observation::OperationFailed { guarantee, reason });
+    problems.iter().for_each(|(property, _)| cx.mark_checked(*property));
+    for (property, reason) in problems.into_iter().filter_map(|(property, reason)| Some((property, reason?))) {
+        cx.observe(Observation::OperationFailed { property, reason });
     }
     if after.keyspaces().len() > before.keyspaces().len() {
         cx.keys

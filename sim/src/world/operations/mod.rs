@@ -18,7 +18,7 @@ mod steps;
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use crate::oracle::{Guarantee, Observation};
+use crate::oracle::{Observation, Property};
 use crate::rng::{Purpose, Stream};
 use fleet::Fleet;
 use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
@@ -170,7 +170,7 @@ impl Operations {
         if self.fleet.has_abandoned_machines() && has_majority && self.rng.one_in(RETURN_ODDS) {
             self.fleet.bring_back(cx, hosts, self.rng.pick(&[1, usize::MAX]));
         }
-        cx.mark_checked(Guarantee::AdviceCompletes);
+        cx.mark_checked(Property::AdviceCompletes);
         let problem = checks::health_problem(hosts, &self.fleet, cluster);
         self.is_done =
             problem.is_none() && advised.is_empty() && self.running.is_empty() && !self.fleet.has_abandoned_machines();
@@ -184,7 +184,7 @@ impl Operations {
                 "following the advice of cluster status has not ended: {}; the advice is {advised:?}, and the waiting commands are {waiting:?}",
                 problem.as_deref().unwrap_or("the cluster is healthy")
             );
-            cx.observe(Observation::OperationFailed { guarantee: Guarantee::AdviceCompletes, reason });
+            cx.observe(Observation::OperationFailed { property: Property::AdviceCompletes, reason });
         }
     }
 
@@ -238,18 +238,18 @@ impl RunningCommand {
             outcome => {
                 let reason =
                     format!("{:?} ended as {outcome:?}, but the cluster was never in that state", self.command);
-                cx.observe(Observation::OperationFailed { guarantee: Guarantee::CommandOutcome, reason });
+                cx.observe(Observation::OperationFailed { property: Property::CommandOutcome, reason });
             }
         }
         false
     }
 
     fn on_done(&self, cx: &mut Context, hosts: &Hosts, survey: &Survey) {
-        cx.mark_checked(Guarantee::CommandOutcome);
+        cx.mark_checked(Property::CommandOutcome);
         if let Some(node) = self.happened_at.and_then(|at| checks::uninformed_member(&self.command, at, hosts, survey))
         {
             let reason = format!("{:?} has succeeded, but the member {node} has not applied it", self.command);
-            cx.observe(Observation::OperationFailed { guarantee: Guarantee::CommandOutcome, reason });
+            cx.observe(Observation::OperationFailed { property: Property::CommandOutcome, reason });
         }
         self.report(cx, "succeeds", String::new);
         if let Command::Amend { amendments, .. } = &self.command

@@ -2,7 +2,7 @@
 
 use super::fleet::{Fleet, index};
 use crate::exemption::Exemption;
-use crate::oracle::{Guarantee, Observation};
+use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::ClusterState;
@@ -27,7 +27,7 @@ pub(super) fn check_recovered_chains(
         let (None, Some(head)) = (replicas.chain().head(), after.replicas(group, partition).chain().head()) else {
             continue;
         };
-        cx.mark_checked(Guarantee::RecoveryKeepsNewest);
+        cx.mark_checked(Property::RecoveryKeepsNewest);
 
         let acknowledged = cx.oracles.chains.last_acknowledged(key);
         let has_write = |node: &NodeId| newest_update(cx, hosts, index(*node), key) >= acknowledged;
@@ -42,7 +42,7 @@ pub(super) fn check_recovered_chains(
                  the intact disk of {holder} has it",
                 cx.keys[key].name
             );
-            cx.observe(Observation::OperationFailed { guarantee: Guarantee::RecoveryKeepsNewest, reason });
+            cx.observe(Observation::OperationFailed { property: Property::RecoveryKeepsNewest, reason });
         }
     }
 }

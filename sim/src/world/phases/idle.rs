@@ -2,7 +2,7 @@
 
 use super::Phase;
 use super::closing::start_closing_writes;
-use crate::oracle::{Guarantee, Leftover, Observation, Property};
+use crate::oracle::{Leftover, Observation, Property};
 use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
@@ -50,7 +50,7 @@ pub(super) fn await_cleanup(
         // Replicas purge one after another.
         hosts.equal_when_idle = None;
         hosts.enable_gc(cx, true);
-        cx.mark_checked(Guarantee::GcCompletes);
+        cx.mark_checked(Property::GcCompletes);
     }
     let Some(leftover) = leftover else {
         if all_intact {

@@ -42,7 +42,7 @@ use super::faults::Faults;
 use super::machine::hosts::Hosts;
 use super::probes::chain_log;
 use super::service::ConfigService;
-use crate::oracle::{Guarantee, Invariant, MessageCounts, Observation, Property, node_id_at};
+use crate::oracle::{MessageCounts, Observation, Property, node_id_at};
 use closing::start_final_scan;
 use idle::{IDLE_DURATION, await_cleanup, enter_idle, latest_epoch};
 use outages::Outage;
@@ -147,8 +147,8 @@ impl Phase {
                 } else {
                     *self = Self::Healed { deadline };
                 }
-                let (invariant, what) = awaited_event(cx, awaited_repair, awaited_expiry.filter(|_| is_settled));
-                self.check_deadline_of(invariant, cx, (clients, hosts, service), deadline, &what);
+                let (property, what) = awaited_event(cx, awaited_repair, awaited_expiry.filter(|_| is_settled));
+                self.check_deadline_of(property, cx, (clients, hosts, service), deadline, &what);
             }
             Self::Repairing { deadline } => {
                 if !is_repaired(cx, hosts, service) {
@@ -248,9 +248,9 @@ impl Phase {
                 } else {
                     Self::FinalScan { deadline }
                 };
-                let invariant = Invariant::from(Guarantee::ScanTerminates);
-                cx.mark_checked(invariant);
-                self.check_deadline_of(invariant, cx, (clients, hosts, service), deadline, "a scan completed");
+                let property = Property::ScanTerminates;
+                cx.mark_checked(property);
+                self.check_deadline_of(property, cx, (clients, hosts, service), deadline, "a scan completed");
             }
             Self::Outage(outage) => *self = Self::during(outage.advance(cx, clients, hosts, service)),
             phase @ (Self::Faults | Self::Idle { .. } | Self::Over { .. }) => *self = phase,
@@ -276,12 +276,12 @@ impl Phase {
         deadline: u64,
         what: &str,
     ) {
-        self.check_deadline_of(Property::Liveness.into(), cx, world, deadline, what);
+        self.check_deadline_of(Property::Liveness, cx, world, deadline, what);
     }
 
     fn check_deadline_of(
         &mut self,
-        invariant: Invariant,
+        property: Property,
         cx: &mut Context,
         (clients, hosts, service): (&Clients, &Hosts, &ConfigService),
         deadline: u64,
@@ -294,7 +294,7 @@ impl Phase {
         if cx.plan.shape.phases.live_within.is_some() {
             let pending = describe_pending(clients, hosts, service);
             cx.observe(Observation::TimedOut {
-                invariant,
+                property,
                 reason: format!("all faults healed, but the deadline passed before {what}: {pending}"),
             });
         }
@@ -318,14 +318,12 @@ impl Phase {
 }
 
 /// Describes what a healed cluster has yet to do, and names the rule that requires it.
-fn awaited_event(cx: &Context, repair: Option<(usize, usize)>, expiry: Option<usize>) -> (Invariant, String) {
+fn awaited_event(cx: &Context, repair: Option<(usize, usize)>, expiry: Option<usize>) -> (Property, String) {
     match (repair, expiry) {
         (Some((node, key)), _) => {
-            (Guarantee::ValueRepair.into(), format!("{} repaired its value of {}", node_id_at(node), cx.keys[key].name))
+            (Property::ValueRepair, format!("{} repaired its value of {}", node_id_at(node), cx.keys[key].name))
         }
-        (None, Some(key)) => {
-            (Guarantee::ChainSweep.into(), format!("the overdue value of {} was deleted", cx.keys[key].name))
-        }
-        (None, None) => (Property::Liveness.into(), "all operations ended and all nodes were serving".to_owned()),
+        (None, Some(key)) => (Property::ChainSweep, format!("the overdue value of {} was deleted", cx.keys[key].name)),
+        (None, None) => (Property::Liveness, "all operations ended and all nodes were serving".to_owned()),
     }
 }

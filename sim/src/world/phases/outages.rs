@@ -10,7 +10,7 @@ use super::replicas::{SMALL_RECORD_BYTES, has_room_for_sibling};
 use crate::exemption::Exemption;
 use crate::history::Ending;
 use crate::oracle::election::ELECTION_BOUND_TIMEOUTS;
-use crate::oracle::{Guarantee, Observation, node_id_at};
+use crate::oracle::{Observation, Property, node_id_at};
 use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
@@ -109,11 +109,11 @@ impl Outage {
         let subject = hosts.all[index(self.plan.n)].running();
         let is_unnoticed = subject.is_some_and(|running| !running.has_disk_failed && running.keys_waiting.is_empty());
         let unaware = self.unaware_member(hosts).filter(|_| subject.is_some() && !is_unnoticed);
-        let (guarantee, problem) = match (self.writes.first(), unaware) {
+        let (property, problem) = match (self.writes.first(), unaware) {
             (Some(&(key, _)), _) => {
                 let claim = if self.is_safe { "it was safe to stop" } else { "the status calls the key writable" };
                 (
-                    self.guarantee(),
+                    self.property(),
                     format!(
                         "{} cannot write {}, although {claim}",
                         node_id_at(self.coordinator(key)),
@@ -121,16 +121,13 @@ impl Outage {
                     ),
                 )
             }
-            (None, Some(node)) => (Guarantee::DiskReadiness, format!("{} still counts on that disk", node_id_at(node))),
+            (None, Some(node)) => (Property::DiskReadiness, format!("{} still counts on that disk", node_id_at(node))),
             (None, None) if is_unnoticed || !self.is_safe => return None,
             (None, None) => return Self::begin(cx, hosts, &self.later, self.healthy),
         };
-        cx.mark_checked(guarantee);
+        cx.mark_checked(property);
         if cx.now >= self.deadline {
-            cx.observe(Observation::TimedOut {
-                invariant: guarantee.into(),
-                reason: format!("after {}, {problem}", self.plan),
-            });
+            cx.observe(Observation::TimedOut { property, reason: format!("after {}, {problem}", self.plan) });
             return None;
         }
         Some(self)
@@ -150,7 +147,7 @@ impl Outage {
                 let (via, value) =
                     (node_id_at(self.coordinator(key)), format!("out {}", clients.count()).into_bytes().into());
                 self.writes.push((key, Some(clients.add_op(cx, hosts, key as u32, via, Level::Keyspace, Some(value)))));
-                cx.mark_checked(Guarantee::TrueStatus);
+                cx.mark_checked(Property::TrueStatus);
             }
         }
     }
@@ -169,8 +166,8 @@ impl Outage {
         info.keyspace.sloppy && replicas < info.keyspace.w.into() && (is_too_large || used.any(is_full))
     }
 
-    fn guarantee(&self) -> Guarantee {
-        if self.is_safe { Guarantee::SafeStop } else { Guarantee::TrueStatus }
+    fn property(&self) -> Property {
+        if self.is_safe { Property::SafeStop } else { Property::TrueStatus }
     }
 
     fn coordinator(&self, key: usize) -> usize {

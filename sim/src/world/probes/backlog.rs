@@ -3,7 +3,7 @@
 //! It reads the disks, and not the lag that a node reports. A fault may stop GC for as long as it lasts, so the bounds
 //! apply to realistic runs without faults.
 
-use crate::oracle::{Guarantee, Observation, node_id_at};
+use crate::oracle::{Observation, Property, node_id_at};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
@@ -78,11 +78,11 @@ impl BacklogProbe {
 
             if let Some(bound) = self.tombstone_bound.filter(|_| record.is_deleted()) {
                 let age = self.tombstone_age((node, key), record.summary().newest(), cx.now);
-                require(cx, Guarantee::GcKeepsUp, (node, key), age <= bound, ("a tombstone", bound));
+                require(cx, Property::GcKeepsUp, (node, key), age <= bound, ("a tombstone", bound));
             } else if let Some(expires_at) = record.earliest_expiry() {
                 let bound = if info.is_chained() { self.chain_expiry_bound } else { self.expiry_bound };
                 let is_recent = expires_at >= correct_time(cx.now.saturating_sub(bound));
-                require(cx, Guarantee::ExpiryKeepsUp, (node, key), is_recent, ("an expired value", bound));
+                require(cx, Property::ExpiryKeepsUp, (node, key), is_recent, ("an expired value", bound));
             }
         }
     }
@@ -96,17 +96,11 @@ impl BacklogProbe {
     }
 }
 
-fn require(
-    cx: &mut Context,
-    guarantee: Guarantee,
-    (node, key): (usize, usize),
-    holds: bool,
-    (what, bound): (&str, u64),
-) {
-    cx.mark_checked(guarantee);
+fn require(cx: &mut Context, property: Property, (node, key): (usize, usize), holds: bool, (what, bound): (&str, u64)) {
+    cx.mark_checked(property);
     if !holds && !cx.has_violation() {
         let reason =
             format!("{} has held {what} of {:.32} for more than {bound} µs", node_id_at(node), cx.keys[key].name);
-        cx.observe(Observation::OperationFailed { guarantee, reason });
+        cx.observe(Observation::OperationFailed { property, reason });
     }
 }

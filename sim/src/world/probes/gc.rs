@@ -1,6 +1,6 @@
 //! Tombstone GC probes: report purges, the records that could undo them, and the tombstones that must still go.
 
-use crate::oracle::{Guarantee, KeyWrite, Leftover, Observation};
+use crate::oracle::{KeyWrite, Leftover, Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
@@ -48,7 +48,7 @@ impl Hosts {
         if !is_allowed {
             let reason =
                 format!("{} purges {record:?} of {} at the GC floor {floor:?}", self.all[node].id, cx.keys[key].name);
-            cx.observe(Observation::OperationFailed { guarantee: Guarantee::SafePurge, reason });
+            cx.observe(Observation::OperationFailed { property: Property::SafePurge, reason });
         }
         if !record.is_deleted() {
             return Some((key as u32, KeyWrite::ReplicaDropped));

@@ -1,7 +1,7 @@
 //! Index probes: compare all rows that a store derives from its records with a recomputation. Those are the Merkle leaves,
 //! the hash entries, the tombstone entries and their count, and the expiry index.
 
-use crate::oracle::{Guarantee, Observation};
+use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use bytes::Bytes;
@@ -19,17 +19,17 @@ impl Host {
             IndexStatus::Wrong(key) => {
                 let (node, PartitionRef { group, id: partition }) = (self.id, partition);
                 let reason = format!("index row {key:?} of partition {partition} of group {group} on {node} is wrong");
-                Some((Guarantee::IndexConsistency, reason))
+                Some((Property::IndexConsistency, reason))
             }
             _ => (self.cluster()?.version() == ClusterVersion::INITIAL)
-                .then(|| (Guarantee::VersionGate, format!("{} stored an index row at cluster version 1", self.id))),
+                .then(|| (Property::VersionGate, format!("{} stored an index row at cluster version 1", self.id))),
         };
         let found = cx.keys.partitions(from).take(count).find_map(violation);
         if self.cluster().is_some_and(|cluster| cluster.version() > ClusterVersion::INITIAL) {
-            cx.mark_checked(Guarantee::IndexConsistency);
+            cx.mark_checked(Property::IndexConsistency);
         }
-        if let Some((guarantee, reason)) = found {
-            cx.observe(Observation::OperationFailed { guarantee, reason });
+        if let Some((property, reason)) = found {
+            cx.observe(Observation::OperationFailed { property, reason });
         }
     }
 

@@ -1,7 +1,7 @@
 //! Layout probes: check each message and write against the cluster version and the current layout.
 
 use super::chain_log::update_of;
-use crate::oracle::{Guarantee, Observation};
+use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::ClusterVersion;
@@ -29,7 +29,7 @@ impl Hosts {
         if version > build {
             let reason =
                 format!("{} sent a message of cluster version {version} to {to}, which supports {build}", sender.id);
-            cx.observe(Observation::OperationFailed { guarantee: Guarantee::VersionGate, reason });
+            cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
         }
         true
     }
@@ -43,7 +43,7 @@ impl Hosts {
                 host.id,
                 step.min_version()
             );
-            cx.observe(Observation::OperationFailed { guarantee: Guarantee::VersionGate, reason });
+            cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
         }
         match step {
             // Only a build that knows version 2 can produce such an update, which spares most runs the decoding.
@@ -53,7 +53,7 @@ impl Hosts {
                     && update_of(step).is_some_and(|update| update.expiry.is_some()) =>
             {
                 let reason = format!("{} stored a chain update with a TTL before it raised its disk format", host.id);
-                cx.observe(Observation::OperationFailed { guarantee: Guarantee::VersionGate, reason });
+                cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
             }
             Step::Merge { row, .. } | Step::AssignDot { row, .. } => {
                 let Some(cluster) = host.cluster() else { return };
@@ -63,7 +63,7 @@ impl Hosts {
                 if is_fenced && !cluster.is_chain(row.range.group) && !cluster.unconfirmed_members().contains(&host.id)
                 {
                     let reason = format!("{} stored {:?} after confirming that its prefix is unused", host.id, row.key);
-                    cx.observe(Observation::OperationFailed { guarantee: Guarantee::KeyspaceIsolation, reason });
+                    cx.observe(Observation::OperationFailed { property: Property::KeyspaceIsolation, reason });
                 }
             }
             _ => {}

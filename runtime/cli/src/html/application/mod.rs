@@ -50,7 +50,12 @@ pub(super) fn html(plan: &Plan, report: &Report, events: &[ApplicationEvent], by
     if let Some(violation) = report.first() {
         let width = diagram.width();
         diagram.label((0, rows.len()), TIME_WIDTH, "soft", &Seconds(report.sim_time).to_string());
-        diagram.label((TIME_WIDTH, rows.len()), width - TIME_WIDTH, "bad", &format!("✗ {}", violation.words));
+        diagram.label(
+            (TIME_WIDTH, rows.len()),
+            width - TIME_WIDTH,
+            "bad",
+            &format!("✗ {}: {}", violation.property.name(), violation.words),
+        );
     }
 
     let first_fault = rows.iter().position(|row| matches!(row.item, Item::FaultStart(_))).unwrap_or(rows.len());

@@ -34,7 +34,7 @@ fn text() -> String {
     for scenario in NamedScenario::all() {
         line(format!("  {:<14} {}", scenario.name(), scenario.about()));
     }
-    line("\nproperties checked in every run".to_string());
+    line("\nproperties".to_string());
     for row in Property::ALL.chunks(6) {
         line(format!("  {}", row.iter().map(|property| property.name()).collect::<Vec<_>>().join(", ")));
     }

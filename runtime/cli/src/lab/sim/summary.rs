@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_sim::Property;
 use quorate_sim::internal::{
-    ExemptionClass, Guarantee, RequestCounts, coverage_counts, exemption_counts, guarantee_counts,
-    has_undecided_history, pair_counts, request_counts,
+    ExemptionClass, RequestCounts, coverage_counts, exemption_counts, has_undecided_history, pair_counts,
+    request_counts,
 };
 use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
@@ -89,12 +89,6 @@ fn count_violations(summary: &Summary) -> BTreeMap<&str, u64> {
     counts
 }
 
-/// Counts the seeds that first violated a guarantee. A report names it at the start of the description.
-fn count_violations_of(summary: &Summary, guarantee: Guarantee) -> u64 {
-    let names = summary.bad.iter().filter_map(|result| result.words.as_deref()?.split(':').next());
-    names.filter(|name| *name == guarantee.name()).count() as u64
-}
-
 /// Formats the summary as text. `verbose` lists every property, fault and coverage point.
 pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -> String {
     let SweepResults { summary, took, .. } = results;
@@ -167,13 +161,7 @@ fn properties(summary: &Summary) -> String {
         0 => String::new(),
         count => format!(", {count} never checked"),
     };
-    let describe = |(name, seeds): (&&str, &u64)| {
-        let own = Guarantee::ALL.iter().filter(|it| it.property().name() == *name);
-        let broken: Vec<&str> = own.filter(|it| count_violations_of(summary, **it) > 0).map(|it| it.name()).collect();
-        let guarantees = if broken.is_empty() { String::new() } else { format!(" ({})", broken.join(", ")) };
-        format!("{name} VIOLATED in {seeds}{guarantees}")
-    };
-    let violated: Vec<String> = violated.iter().map(describe).collect();
+    let violated: Vec<String> = violated.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
     [violated, vec![format!("{hold} properties hold{}{unchecked}", lying_disk_caveat(summary))]].concat().join(", ")
 }
 
@@ -226,7 +214,7 @@ fn coverage(summary: &Summary) -> String {
     )
 }
 
-/// Returns one line per property, guarantee, exemption, kind of fault, coverage point, and pair of an activity and an event.
+/// Returns one line per property, exemption, kind of fault, coverage point, and pair of an activity and an event.
 fn details(summary: &Summary) -> Vec<String> {
     let violated = count_violations(summary);
     let result = |runs: u64, violations: u64| match (runs, violations) {
@@ -237,9 +225,6 @@ fn details(summary: &Summary) -> Vec<String> {
     let properties = Property::ALL.iter().map(|property| {
         let violations = violated.get(property.name()).copied().unwrap_or(0);
         format!("  property  {} {}", property.name(), result(summary.audit.runs_that_checked(*property), violations))
-    });
-    let guarantees = guarantee_counts(&summary.audit).map(|(guarantee, runs)| {
-        format!("  guarantee {} {}", guarantee.name(), result(runs, count_violations_of(summary, guarantee)))
     });
     let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| {
         format!("  exemption {} ({}) applied in {}", it.name(), it.class().name(), units::seeds(runs))
@@ -261,7 +246,7 @@ fn details(summary: &Summary) -> Vec<String> {
         let count = if count == 0 { "never".to_owned() } else { grouped(count) };
         format!("  pair      {count:>9}  {event} during {activity}")
     });
-    properties.chain(guarantees).chain(exemptions).chain(faults).chain(never).chain(points).chain(pairs).collect()
+    properties.chain(exemptions).chain(faults).chain(never).chain(points).chain(pairs).collect()
 }
 
 fn names(kinds: &[FaultKind]) -> String {
@@ -321,8 +306,6 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         .collect();
     let checked: BTreeMap<&str, u64> =
         Property::ALL.iter().map(|property| (property.name(), summary.audit.runs_that_checked(*property))).collect();
-    let guarantees: BTreeMap<&str, u64> =
-        guarantee_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
     let exemptions: BTreeMap<&str, u64> =
         exemption_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
     let verdict = last_line(run, results);
@@ -336,7 +319,7 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "digest": format!("q:{:016x}", summary.digest), "run_twice": results.verified,
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered, "checked": checked,
-        "guarantees": guarantees,
+        "guarantees": checked,
         "exemptions": exemptions, "requests": request_counts(&summary.audit),
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
         "coverage_seeds": coverage_counts(&summary.audit).collect::<BTreeMap<_, _>>(),
