@@ -99,7 +99,6 @@ pub mod internal {
     pub use crate::generate::realistic::application::{Target, Tolerance, add_application_faults};
     pub use crate::generate::realistic::deployment::{Deployment, Hardware};
     pub use crate::generate::realistic::frontend::{CLIENTS_START, add_cluster_changes, without_member_change};
-    pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::live::{Findings, LiveProcess, LiveRun, Recording};
     pub use crate::measure::{Measurement, measure};
     pub use crate::oracle::RequestCounts;

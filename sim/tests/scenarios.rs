@@ -3,7 +3,6 @@
 use crate::scaled::scaled;
 use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
-use quorate_sim::internal::generate_realistic;
 use quorate_sim::runner::{Sweep, SweepEvent, sweep};
 use quorate_sim::shrink::shrink;
 use quorate_sim::{Change, EVENTS_MAX, GenerateOptions, Property, Session, Stopwatch, VerdictWord, generate, run};
@@ -39,7 +38,7 @@ fn all_properties_hold_in_every_scenario() {
 #[test]
 fn realistic_runs_require_service_and_get_it() {
     for seed in 0..scaled(1, 24) {
-        let report = run(&generate_realistic(seed, &GenerateOptions::default()));
+        let report = run(&generate(seed, &GenerateOptions::of(Scenario::Realistic)));
         assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
     }
 }
@@ -47,7 +46,7 @@ fn realistic_runs_require_service_and_get_it() {
 #[test]
 #[ignore = "slow"]
 fn election_timeout_below_the_round_trip_is_reported() {
-    let plans = (0..100).map(|seed| generate_realistic(seed, &GenerateOptions::default()));
+    let plans = (0..100).map(|seed| generate(seed, &GenerateOptions::of(Scenario::Realistic)));
     let quiet = plans.filter(|plan| plan.faults.is_empty() && plan.shape.cluster.joins.is_empty());
     let distant = quiet.filter(|plan| plan.shape.net.region_penalty > 90_000);
     let violations = distant.take(4).filter_map(|mut plan| {

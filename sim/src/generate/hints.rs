@@ -28,7 +28,8 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         | Scenario::Gossip
         | Scenario::Elections
         | Scenario::Chains
-        | Scenario::SlowClock => false,
+        | Scenario::SlowClock
+        | Scenario::Realistic => false,
     };
     for keyspace in &mut plan.shape.cluster.keyspaces {
         let is_allowed = keyspace.mode.rules().levels == Levels::PerRequest && !keyspace.linearizable;

@@ -89,11 +89,13 @@ pub enum Scenario {
     /// Like `Chains`, but one member's clock runs far slower than leases tolerate. Expected to fail unless leases are
     /// off.
     SlowClock,
+    /// The server's default settings on realistic hardware, where requests and repairs have deadlines.
+    Realistic,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Default,
         Self::UnsafeQuorum,
         Self::Quiet,
@@ -109,6 +111,7 @@ impl Scenario {
         Self::Elections,
         Self::Chains,
         Self::SlowClock,
+        Self::Realistic,
     ];
 
     /// Returns the name used on the command line and in traces.
@@ -129,6 +132,7 @@ impl Scenario {
             Self::Elections => "elections",
             Self::Chains => "chains",
             Self::SlowClock => "slow-clock",
+            Self::Realistic => "realistic",
         }
     }
 
@@ -154,6 +158,7 @@ impl Scenario {
             Self::SlowClock => {
                 "a clock far slower than leases tolerate; fails on purpose, passes with --set leases=off"
             }
+            Self::Realistic => "the server's default settings across regions; long faults with others inside them",
         }
     }
 
@@ -209,7 +214,7 @@ impl Scenario {
                 | K::Truncate
         );
         match self {
-            Self::Default | Self::Unlimited | Self::Siblings => true,
+            Self::Default | Self::Unlimited | Self::Siblings | Self::Realistic => true,
             Self::UnsafeQuorum => matches!(kind, K::Partition | K::Loss | K::SlowLink),
             Self::Quiet | Self::SlowClock => false,
             Self::Hints | Self::CutOff => network,
@@ -291,6 +296,9 @@ const INCIDENTS_ONE_IN: u64 = 6;
 
 /// Generates the plan for `seed`.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
+    if options.scenario == Scenario::Realistic {
+        return realistic::generate_realistic(seed, options);
+    }
     let is_realistic = realistic::has_theme(seed) || realistic::half_failed::is_half_failed(seed);
     if is_realistic && options.scenario == Scenario::Default && options.is_unrestricted() {
         return Plan { scenario: options.scenario.name().to_owned(), ..realistic::generate_realistic(seed, options) };

@@ -25,6 +25,7 @@ pub(super) fn generate(options: &GenerateOptions, needs_raft: bool, generated: &
         | Scenario::OneClock
         | Scenario::Chains
         | Scenario::SlowClock
+        | Scenario::Realistic
         | Scenario::Unlimited => false,
     };
     if matches!(options.scenario, Scenario::Chains | Scenario::SlowClock) {

@@ -20,7 +20,8 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         | Scenario::Unlimited
         | Scenario::Elections
         | Scenario::Chains
-        | Scenario::SlowClock => false,
+        | Scenario::SlowClock
+        | Scenario::Realistic => false,
     };
     let keyspace = plan.shape.cluster.keyspaces.iter_mut().find(|keyspace| keyspace.mode == Mode::Lww);
     let Some(keyspace) = keyspace.filter(|keyspace| is_enabled && !keyspace.prefix.is_empty()) else { return };

@@ -114,6 +114,7 @@ fn cluster(options: &GenerateOptions, rng: &mut Stream) -> Cluster {
         | Scenario::Elections
         | Scenario::Chains
         | Scenario::SlowClock
+        | Scenario::Realistic
         | Scenario::ReplaceHome => vec![
             keyspace("reg/", Mode::Register, rf, majority, majority, true),
             keyspace(lww_prefix, Mode::Lww, n, r, w, false),

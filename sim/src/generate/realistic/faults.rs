@@ -1,6 +1,7 @@
 //! Generates one long fault, and the shorter ones that happen inside it.
 
-use super::{MS, REALISTIC, SECOND, Theme};
+use super::{MS, SECOND, Theme};
+use crate::generate::Scenario;
 use crate::generate::outages::HUNG_DISK_LATENCY;
 use crate::layout::Layout;
 use crate::rng::Stream;
@@ -98,7 +99,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
         matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
     };
     // An operator's own cluster may allow chains of one.
-    let has_minimum = plan.scenario == REALISTIC || plan.chain_members_min > Some(1);
+    let has_minimum = plan.scenario == Scenario::Realistic.name() || plan.chain_members_min > Some(1);
     let survives =
         |keyspace: &KeyspacePlan| survives_lost_disk(keyspace) && (keyspace.mode != Mode::Chain || has_minimum);
     incidents.retain(|incident| cluster.keyspaces.iter().any(survives) || !loses_disk(incident));

@@ -21,6 +21,7 @@ pub(super) use domains::add_layout;
 pub(super) use workload::put;
 
 use super::GenerateOptions;
+use super::Scenario;
 use crate::rng::{Purpose, Stream};
 use churn::has_churn;
 use old_disk::has_old_disk;
@@ -34,11 +35,6 @@ use quorate_traces::{
 };
 use restore::has_restore;
 use suspend::has_suspended_reader;
-
-/// The name that selects only these runs on the command line.
-pub const REALISTIC: &str = "realistic";
-/// The description of that scenario.
-pub const REALISTIC_ABOUT: &str = "the server's default settings across regions; long faults with others inside them";
 
 /// One in this many default seeds has one of the [`THEMES`].
 const ONE_IN: u64 = 12;
@@ -134,7 +130,7 @@ pub(super) fn has_theme(seed: u64) -> bool {
 }
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
-pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
+pub(super) fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     if has_churn(seed) && options.is_unrestricted() {
         return churn::generate(seed, options);
     }
@@ -219,7 +215,7 @@ fn default_cluster_plan(seed: u64, options: &GenerateOptions, rng: &mut Stream) 
 
 /// Returns a realistic plan without requests or faults, whose cluster finalizes the newest version at once.
 fn empty_plan(shape: Shape, settings: RealisticPlan) -> Plan {
-    Plan { realistic: Some(settings), version4_at: Some(0), ..Plan::new(REALISTIC, shape) }
+    Plan { realistic: Some(settings), version4_at: Some(0), ..Plan::new(Scenario::Realistic.name(), shape) }
 }
 
 fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stream) -> Cluster {

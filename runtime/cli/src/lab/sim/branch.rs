@@ -41,7 +41,7 @@ pub(crate) struct Branch {
     point: BranchPoint,
     /// Scenario to generate from a seed; see `quorate sim list`
     #[arg(long, default_value = "default", value_parser = select::scenario, value_name = "NAME")]
-    scenario: select::NamedScenario,
+    scenario: select::ScenarioArgument,
     /// Kinds of faults that may be generated from a seed
     #[arg(long, default_value = "all", value_parser = Faults::from_str, value_name = "LIST")]
     faults: Faults,

@@ -8,7 +8,7 @@ use quorate_sim::internal::Exemption;
 use quorate_traces::{FaultKind, Level};
 use serde_json::json;
 
-use super::select::{GROUPS, NamedScenario};
+use super::select::{GROUPS, ScenarioArgument};
 use crate::shared::console::{Console, Format, ResultFile};
 use crate::shared::exit::{CommandResult, Exit};
 
@@ -31,7 +31,7 @@ fn text() -> String {
     let mut text = String::new();
     let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
     line("scenarios".to_string());
-    for scenario in NamedScenario::all() {
+    for scenario in ScenarioArgument::all() {
         line(format!("  {:<14} {}", scenario.name(), scenario.about()));
     }
     line("\nproperties".to_string());
@@ -57,7 +57,7 @@ fn text() -> String {
 
 fn object() -> String {
     let scenarios: Vec<_> =
-        NamedScenario::all().map(|scenario| json!({"name": scenario.name(), "about": scenario.about()})).collect();
+        ScenarioArgument::all().map(|scenario| json!({"name": scenario.name(), "about": scenario.about()})).collect();
     let properties: Vec<_> = Property::ALL.iter().map(|property| property.name()).collect();
     let faults: Vec<_> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
     let describe = |it: &Exemption| json!({"name": it.name(), "class": it.class().name(), "counted": it.is_counted(), "reason": it.reason()});

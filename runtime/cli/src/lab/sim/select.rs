@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::generate::Scenario;
-use quorate_sim::internal::{Exemption, REALISTIC, REALISTIC_ABOUT, generate_realistic};
+use quorate_sim::internal::Exemption;
 use quorate_sim::{GenerateOptions, Plan, Session, generate};
 use quorate_traces::{FaultKind, PlanTrace};
 
@@ -22,7 +22,7 @@ use crate::shared::units;
 pub(crate) struct Selection {
     /// Scenario to run; see `quorate sim list`
     #[arg(long, default_value = "default", value_parser = scenario, value_name = "NAME")]
-    pub(crate) scenario: NamedScenario,
+    pub(crate) scenario: ScenarioArgument,
     /// Comma-separated kinds of faults: all, none, or names and groups from `quorate sim list`
     #[arg(long, default_value = "all", value_parser = Faults::from_str, value_name = "LIST")]
     pub(crate) faults: Faults,
@@ -37,39 +37,36 @@ pub(crate) struct Selection {
     pub(crate) strict: Vec<String>,
 }
 
-/// A value of `--scenario`. [`Scenario`] is a released enum and cannot gain variants.
+/// A value of `--scenario`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NamedScenario {
-    Released(Scenario),
-    Realistic,
+pub(crate) enum ScenarioArgument {
+    Simulator(Scenario),
+    /// The simulator cannot generate or run this one, because it does not depend on the server.
     Resp,
 }
 
-impl NamedScenario {
+impl ScenarioArgument {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        Scenario::ALL.into_iter().map(Self::Released).chain([Self::Realistic, Self::Resp])
+        Scenario::ALL.into_iter().map(Self::Simulator).chain([Self::Resp])
     }
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Released(scenario) => scenario.name(),
-            Self::Realistic => REALISTIC,
+            Self::Simulator(scenario) => scenario.name(),
             Self::Resp => resp::NAME,
         }
     }
 
     pub(super) fn about(self) -> &'static str {
         match self {
-            Self::Released(scenario) => scenario.about(),
-            Self::Realistic => REALISTIC_ABOUT,
+            Self::Simulator(scenario) => scenario.about(),
             Self::Resp => resp::ABOUT,
         }
     }
 
     fn generator(self) -> fn(u64, &GenerateOptions) -> Plan {
         match self {
-            Self::Released(_) => generate,
-            Self::Realistic => generate_realistic,
+            Self::Simulator(_) => generate,
             Self::Resp => self.resp().expect("the parser has checked the build").generate,
         }
     }
@@ -191,12 +188,12 @@ impl std::fmt::Display for Setting {
 }
 
 /// Parses a scenario name.
-pub(super) fn scenario(name: &str) -> Result<NamedScenario, String> {
+pub(super) fn scenario(name: &str) -> Result<ScenarioArgument, String> {
     if name == resp::NAME {
         resp::scenario()?;
     }
-    let known = || NamedScenario::all().map(NamedScenario::name).collect::<Vec<_>>().join(", ");
-    NamedScenario::all()
+    let known = || ScenarioArgument::all().map(ScenarioArgument::name).collect::<Vec<_>>().join(", ");
+    ScenarioArgument::all()
         .find(|scenario| scenario.name() == name)
         .ok_or_else(|| format!("unknown scenario '{name}'; the scenarios are {}", known()))
 }
@@ -204,7 +201,7 @@ pub(super) fn scenario(name: &str) -> Result<NamedScenario, String> {
 impl Selection {
     pub(crate) fn options(&self) -> GenerateOptions {
         let mut options = GenerateOptions { faults: self.faults.kinds.clone(), ..GenerateOptions::default() };
-        if let NamedScenario::Released(scenario) = self.scenario {
+        if let ScenarioArgument::Simulator(scenario) = self.scenario {
             options.scenario = scenario;
         }
         for setting in &self.set {
@@ -234,7 +231,7 @@ impl Selection {
 
     /// Refuses a setting that would have no effect.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if self.scenario == NamedScenario::Resp && self.options().ops.is_some() {
+        if self.scenario == ScenarioArgument::Resp && self.options().ops.is_some() {
             return Err(Failure::usage(
                 "--set ops cannot be used with the scenario resp, whose clients choose their commands",
             ));
@@ -251,7 +248,7 @@ impl Selection {
 
     /// Returns the command-line arguments that reproduce this selection.
     pub(crate) fn arguments(&self) -> Vec<String> {
-        let is_default = self.scenario == NamedScenario::Released(Scenario::default());
+        let is_default = self.scenario == ScenarioArgument::Simulator(Scenario::default());
         let flags = [
             ("--scenario", (!is_default).then(|| self.scenario.name().to_owned())),
             ("--config", self.config_file().map(|file| file.display().to_string())),
@@ -401,7 +398,7 @@ mod tests {
     fn selection_formats_flags_that_reproduce_it() {
         let selection = Selection {
             strict: Vec::new(),
-            scenario: NamedScenario::Released(Scenario::Disk),
+            scenario: ScenarioArgument::Simulator(Scenario::Disk),
             faults: "crash,network".parse().unwrap(),
             set: vec![Setting::Nodes(5), Setting::Ops(7)],
             own_cluster: None,
