@@ -73,7 +73,6 @@ pub use oracle::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
 pub use run::{EVENTS_MAX, record, run, run_until};
-pub use sweep::summary;
 pub use world::machine::disk;
 
 /// The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
@@ -83,6 +82,7 @@ pub mod failure {
 
 /// Runs many seeds in parallel, with a result that does not depend on the threads.
 pub mod runner {
+    pub use crate::sweep::report::{SweepReport, SweepSpec};
     pub use crate::sweep::runner::{ElapsedMicros, SeedResult, Summary, Sweep, SweepEvent, sweep, sweep_with};
 }
 
@@ -102,8 +102,7 @@ pub mod internal {
     pub use crate::live::{Findings, LiveProcess, LiveRun, Recording};
     pub use crate::measure::{Measurement, measure};
     pub use crate::oracle::RequestCounts;
-    pub use crate::sweep::report::SweepReport;
-    pub use crate::sweep::runner::{sweep_runs, sweep_with};
+    pub use crate::sweep::runner::sweep_runs;
     pub use crate::world::Load;
     pub use crate::world::machine::clock::WALL_CLOCK_START;
 }

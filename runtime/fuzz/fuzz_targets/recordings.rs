@@ -10,7 +10,7 @@ use libfuzzer_sys::fuzz_target;
 use quorate_core::types::id::NodeId;
 use quorate_fuzz::seeds::{self, Seeds};
 use quorate_fuzz::with_checksum;
-use quorate_sim::summary::Tally;
+use quorate_sim::runner::SweepReport;
 use quorate_sim::{GenerateOptions, Plan, Session, generate, record};
 use quorate_traces::{NodeLog, NodeTrace, PlanTrace};
 
@@ -93,7 +93,7 @@ fn decode(data: &[u8]) {
         SNAPSHOT_STATE_OF_FORMAT_1 => {
             load_header(&with_checksum(&[MAGIC_OF_FORMAT_1, &[1, 0, 0, 0, 0]].concat(), data))
         }
-        SWEEP_REPORT => drop(Tally::read(&text())),
+        SWEEP_REPORT => drop(SweepReport::read(&text())),
         _ => {}
     }
 }

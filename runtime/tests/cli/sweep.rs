@@ -207,8 +207,12 @@ fn unchecked_property_does_not_pass_in_any_report() {
     }
     // A report of release 0.2.0 does not say what was checked.
     for part in ["0", "1"] {
-        let tally = quorate_sim::summary::Tally::read(&read(part, "report.json")).unwrap();
-        std::fs::write(path.join(part).join("report.json"), tally.write()).unwrap();
+        let mut report: serde_json::Value = serde_json::from_str(&read(part, "report.json")).unwrap();
+        report
+            .as_object_mut()
+            .unwrap()
+            .retain(|field, _| !["checked", "pairs", "guarantees", "exemptions"].contains(&&**field));
+        std::fs::write(path.join(part).join("report.json"), report.to_string()).unwrap();
     }
     assert_eq!(exit_code(quorate(path).args(["sim", "merge", "0", "1", "-o", "all"])), 0);
     assert!(read("all", "junit.xml").contains("name=\"answered-once\"><skipped "));

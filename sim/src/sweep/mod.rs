@@ -2,4 +2,3 @@
 
 pub(crate) mod report;
 pub(crate) mod runner;
-pub mod summary;

@@ -154,7 +154,6 @@ pub fn sweep(
 }
 
 /// Like [`sweep`], with another generator of plans.
-#[doc(hidden)]
 pub fn sweep_with(
     generate: &(dyn Fn(u64) -> Plan + Sync),
     sweep: &Sweep,

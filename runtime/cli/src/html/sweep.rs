@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_console::format::grouped;
-use quorate_sim::internal::SweepReport;
-use quorate_sim::runner::SeedResult;
+use quorate_sim::runner::{SeedResult, SweepReport};
 use quorate_sim::{Audit, Property};
 use quorate_traces::FaultKind;
 use serde_json::{Value, json};
@@ -58,39 +57,39 @@ pub(crate) struct SweepPage<'a> {
 impl SweepPage<'_> {
     /// Renders the complete page.
     pub(crate) fn html(&self) -> String {
-        let Self { report: SweepReport { tally, pairs, .. }, costs, .. } = self;
-        let swept = &tally.swept;
+        let Self { report, costs, .. } = self;
+        let SweepReport { swept, pairs, .. } = report;
         let command = format!("quorate sim --seeds {}..{}{}", swept.from, swept.to, swept.flags);
-        let failures = tally.failures().count();
-        let verdict = match (tally.diverged.is_empty(), failures, tally.bad.len()) {
+        let failures = report.failures().count();
+        let verdict = match (report.diverged.is_empty(), failures, report.bad.len()) {
             (false, ..) => "nondeterministic",
-            (true, 0, 0) if tally.interrupted => "interrupted",
+            (true, 0, 0) if report.interrupted => "interrupted",
             (true, 0, 0) => "ok",
             (true, 0, _) => "unknown",
             (true, ..) => "violation",
         };
         let data = json!({
             "flags": swept.flags,
-            "kinds": tally.kinds().into_iter().map(|(kind, results)| self.kind(kind, &results)).collect::<Vec<_>>(),
-            "diverged": tally.diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
+            "kinds": report.kinds().into_iter().map(|(kind, results)| self.kind(kind, &results)).collect::<Vec<_>>(),
+            "diverged": report.diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
             "properties": self.properties(),
             "pairs": pairs,
             "faults": FaultKind::ALL.iter().map(|kind| {
-                let count = tally.faults.get(kind.name()).copied().unwrap_or_default();
+                let count = report.faults.get(kind.name()).copied().unwrap_or_default();
                 json!([kind.name(), count.planned, count.fired, count.mattered])
             }).collect::<Vec<_>>(),
-            "marks": Audit::all_coverage_points().map(|point| json!([point, tally.marks.get(point).copied().unwrap_or(0)])).collect::<Vec<_>>(),
+            "marks": Audit::all_coverage_points().map(|point| json!([point, report.marks.get(point).copied().unwrap_or(0)])).collect::<Vec<_>>(),
             "costs": costs.map(|costs| json!({
                 "times": costs.times.iter().collect::<Vec<_>>(), "sizes": costs.sizes.iter().collect::<Vec<_>>(),
                 "longest": costs.slowest.iter().map(|(micros, events, seed)| json!([format!("{seed:#x}"), micros, events])).collect::<Vec<_>>(),
             })),
         });
         Page {
-            title: &format!("{} seeds of {}: {verdict}", tally.seeds, swept.scenario),
+            title: &format!("{} seeds of {}: {verdict}", report.seeds, swept.scenario),
             verdict,
             headline: &format!(
                 "{} seeds, scenario {}, {} failed",
-                grouped(tally.seeds),
+                grouped(report.seeds),
                 swept.scenario,
                 grouped(failures as u64)
             ),
@@ -117,7 +116,7 @@ impl SweepPage<'_> {
     /// Returns the number of seeds that violated each property, and that checked it.
     fn properties(&self) -> Vec<Value> {
         let violation_count = |property: &Property| {
-            let kinds = self.report.tally.kinds();
+            let kinds = self.report.kinds();
             let matching = kinds.iter().filter(|(kind, _)| kind.split(' ').next() == Some(property.name()));
             matching.map(|(_, results)| results.len()).sum::<usize>()
         };

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use clap::ValueEnum;
-use quorate_sim::internal::SweepReport;
+use quorate_sim::runner::SweepReport;
 
 use crate::html::sweep::SweepPage;
 use crate::shared::escape::{escape, escape_markdown};
@@ -91,7 +91,7 @@ pub(super) fn write_reports(
             ReportFormat::Junit => write(name, with_escaped_text(report, escape).junit(uncovered))?,
             ReportFormat::Html => write(name, page.html())?,
             ReportFormat::Github => {
-                let markdown = with_escaped_text(report, escape_markdown).tally.markdown();
+                let markdown = with_escaped_text(report, escape_markdown).markdown();
                 write(name, markdown.clone())?;
                 if let Some(summary) = std::env::var_os(STEP_SUMMARY) {
                     let mut file =
@@ -116,13 +116,12 @@ pub(super) fn remove_stale(file: &Path) -> Result<(), Failure> {
 /// Escapes the free text of a report. It quotes keys and values, and in a merge all of it comes from files.
 fn with_escaped_text(report: &SweepReport, escape_text: fn(&str) -> String) -> SweepReport {
     let mut report = report.clone();
-    let tally = &mut report.tally;
-    let results = tally.bad.iter_mut().flat_map(|result| result.signature.iter_mut().chain(&mut result.words));
-    for text in results.chain([&mut tally.swept.scenario, &mut tally.swept.commit]) {
+    let results = report.bad.iter_mut().flat_map(|result| result.signature.iter_mut().chain(&mut result.words));
+    for text in results.chain([&mut report.swept.scenario, &mut report.swept.commit]) {
         *text = escape_text(text);
     }
     // Markdown has the flags in a code span, where only a backtick is special.
-    tally.swept.flags = escape(&tally.swept.flags).replace('`', "'");
+    report.swept.flags = escape(&report.swept.flags).replace('`', "'");
     report
 }
 

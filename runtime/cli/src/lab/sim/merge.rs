@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_sim::internal::SweepReport;
-use quorate_sim::summary::Tally;
+use quorate_sim::runner::SweepReport;
 
 use super::artefacts::{ALL_FORMATS, FAILURE_LIST, REPORT, remove_stale, report_files, write_reports};
 use crate::html::sweep::SweepPage;
@@ -53,9 +52,9 @@ impl Merge {
                 failures.extend(list.lines().map(escape));
             }
         }
-        let mut merged = merged.expect("at least one shard was given");
-        let shards = merged.tally.swept.shards;
-        let mut missing = (0..shards).filter(|part| !merged.tally.parts.contains(part));
+        let merged = merged.expect("at least one shard was given");
+        let shards = merged.swept.shards;
+        let mut missing = (0..shards).filter(|part| !merged.parts.contains(part));
         let names: Vec<String> =
             missing.by_ref().take(MISSING_LISTED_MAX).map(|part| format!("{part}/{shards}")).collect();
         if !names.is_empty() {
@@ -63,8 +62,8 @@ impl Merge {
             let error = anyhow::anyhow!("missing shards: {}{more}", names.join(" "));
             return Err(Failure { exit: Exit::Unknown, error });
         }
-        merged.tally = merged.tally.whole();
-        let summary = text(&merged.tally, self.parts.len());
+        let merged = merged.whole();
+        let summary = text(&merged, self.parts.len());
         let page = SweepPage { report: &merged, report_text: &summary, costs: None, pages: &BTreeMap::new() };
         write_reports(&page, &[], &self.output, &ALL_FORMATS)?;
         write_list(&self.output, failures)?;
@@ -73,7 +72,7 @@ impl Merge {
             Format::Json | Format::Jsonl => merged.write(),
         };
         console.print(&ResultFile::default(), &text)?;
-        Ok(exit(&merged.tally))
+        Ok(exit(&merged))
     }
 }
 
@@ -86,7 +85,7 @@ fn write_list(folder: &Path, mut lines: Vec<String>) -> Result<(), Failure> {
     }
 }
 
-fn exit(combined: &Tally) -> Exit {
+fn exit(combined: &SweepReport) -> Exit {
     if !combined.diverged.is_empty() {
         Exit::Diverged
     } else if combined.failures().next().is_some() {
@@ -100,7 +99,7 @@ fn exit(combined: &Tally) -> Exit {
     }
 }
 
-fn text(combined: &Tally, parts: usize) -> String {
+fn text(combined: &SweepReport, parts: usize) -> String {
     let mut text = format!(
         "{parts} reports  scenario={}  seeds {}..{}  {} events  digest q:{:016x}\n",
         escape(&combined.swept.scenario),

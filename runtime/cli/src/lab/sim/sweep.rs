@@ -7,9 +7,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Instant;
 
 use quorate_sim::failure::SeedLine;
-use quorate_sim::internal::{SweepReport, sweep_runs, sweep_with};
-use quorate_sim::runner::{Summary, Sweep, SweepEvent};
-use quorate_sim::summary::{SweepSpec, Tally};
+use quorate_sim::internal::sweep_runs;
+use quorate_sim::runner::{Summary, Sweep, SweepEvent, SweepReport, SweepSpec, sweep_with};
 
 use super::artefacts::{PAGE, ReportFormat, report_files, write_reports};
 use super::failures::{Failures, seed_file_at};
@@ -123,9 +122,8 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
     let parameters =
         SweepSpec::new(version::commit(), version::core(), scenario, &run.selection.flags(), run.range(), shards);
     // Failing seeds are also rerun, but the report already has their count.
-    let tally = Tally::new(parameters, part, &summary, results.verified, diverged.clone());
-    let is_out_of_time = is_out_of_time() && stopped.is_none() && summary.seeds > 0;
-    let report = SweepReport { is_out_of_time, ..SweepReport::new(tally, &summary) };
+    let mut report = SweepReport::new(parameters, part, &summary, results.verified, diverged.clone());
+    report.is_out_of_time = is_out_of_time() && stopped.is_none() && summary.seeds > 0;
     let summary_text = summary::text(run, false, &results);
     let (costs, pages) = (Some(&state.costs), state.failures.pages());
     // A single seed is usually taken from the reports of a sweep, which then stay.
