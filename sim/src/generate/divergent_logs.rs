@@ -5,7 +5,7 @@
 //! several leaders have failed to commit.
 
 use super::{GenerateOptions, Scenario};
-use crate::oracle::election::ELECTION_BOUND_TIMEOUTS;
+use crate::oracle::outcomes::election::ELECTION_BOUND_TIMEOUTS;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};

@@ -2,7 +2,7 @@
 //! failures must be detected and when.
 
 use super::{GenerateOptions, Scenario};
-use crate::oracle::detection::{
+use crate::oracle::outcomes::detection::{
     PAUSE_RECOVERY_PERIODS, RECOVERY_PERIODS, SHORT_PAUSE_PERIODS_MAX, detection_bound_periods,
 };
 use crate::rng::Stream;

@@ -1,7 +1,7 @@
 //! Dispatches the observations of the chain log oracle.
 
-use super::chain_log::Sequenced;
-use super::chain_model::ChainRequest;
+use super::outcomes::chain_log::Sequenced;
+use super::outcomes::chain_model::ChainRequest;
 use super::property::{Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;

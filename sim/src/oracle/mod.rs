@@ -1,4 +1,4 @@
-//! Oracles: the properties that must hold under any faults, one file per property.
+//! Oracles: the properties that must hold under any faults, and the code that checks them.
 //!
 //! Oracles observe a run from outside and trust no node. They learn what is durable from the simulated disks, what is
 //! required from the plan, and what was answered from the clients. Cheap checks run after every event, on the state
@@ -6,155 +6,84 @@
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
 //! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties, and
-//! checked.rs records which properties a run has tested. rollbacks.rs limits what a lying disk excuses.
+//! checked.rs records which properties a run has tested.
 //!
-//! | file | property |
+//! | directory | what its oracles check |
 //! |---|---|
+//! | outcomes/ | what clients are told and what disks hold |
 //! | steps/ | the rules of hints, repair, expiry, Raft, moves and SWIM, at the step where each applies |
-//! | dots.rs | no two writes share a dot, and no dot has two contents |
-//! | clocks.rs | an HLC never goes back, even across restarts, and stays near the wall clock; only trusted wall clocks issue timestamps |
-//! | quorums.rs | a query phase reports every version whose store phase ended before it began |
-//! | ttl.rs | a value expires at its deadline, and not before |
-//! | read_modify_write.rs | a TTL change, and a put that keeps the TTL, act on the value that a read would see |
-//! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
-//! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
-//! | later_writes.rs | an `lww` write that begins after another was acknowledged wins, whatever the clocks |
-//! | former_replicas.rs | the one exception to that: replicas that were dropped while they were cut off |
-//! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
-//! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
 //! | service_level/ | with the default settings, requests succeed and repairs finish in time once conditions are stable |
-//! | request_time.rs | the bounds on round trips that those two share |
-//! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
-//! | request_ids.rs | a write never gets the result of another with the same ID, and an unissued ID is refused |
-//! | epochs.rs | no client sees a stale epoch |
-//! | chains.rs | every chain member holds the committed updates; only members serve local reads |
-//! | chain_log.rs | chain keys with TTLs or transactions are linearizable, and their values expire on time |
-//! | scans.rs | a scan lists each key that is present throughout exactly once, and none that was deleted before it |
-//! | load.rs | the bytes of writes in flight at a node are bounded |
-//! | hints.rs | hint storage is bounded |
-//! | repair_rate.rs | missed writes are sent no faster than the receiver allows |
-//! | traffic.rs | no message storm after healing, and little traffic from idle nodes |
-//! | detection.rs | crashed nodes are detected in time, and live nodes are not declared dead |
-//! | rebuild.rs | a new replica is in sync only once it holds what its sources held |
-//! | garbage.rs | a node accepts and keeps no data that belongs elsewhere or has expired |
-//! | purges.rs | a deleted value never returns once its tombstone is purged |
-//! | votes.rs | a voter grants no vote while a leader relies on its lease promise |
-//! | election.rs | a connected majority of voters elects a leader soon |
-//! | raft_safety.rs | cluster changes are totally ordered, and each term has at most one leader |
-//! | values.rs | every value read was written, failed writes are never visible, and a replica's version never decreases |
-//! | linearizable.rs | histories of linearizable keys are linearizable |
-//! | wal_loss.rs | the WAL reports no loss that did not happen, and no node is fenced without reason |
-//! | siblings.rs | a sibling disappears only when a write that saw it replaces it |
-//! | whole_states.rs | the result of a merge or a WAL replay equals its inputs |
-//! | acked_writes.rs | acknowledged writes survive and reach every replica, and replicas converge |
 
-mod acked_writes;
-mod availability;
-mod chain_log;
-mod chain_model;
 mod chain_routing;
-mod chains;
 mod checked;
-mod clocks;
-mod compared_chains;
-pub(crate) mod detection;
-mod dots;
-mod durable;
-pub(crate) mod election;
-mod epochs;
-mod former_replicas;
-mod garbage;
-mod hints;
-mod later_writes;
-mod linearizable;
-mod load;
-mod monotonic;
 mod observation;
 mod operations;
+pub(crate) mod outcomes;
 mod property;
-mod purges;
-mod quorums;
-mod raft_safety;
-mod read_modify_write;
-mod rebuild;
-mod regions;
-mod repair_rate;
-mod replies;
-mod request_ids;
-mod request_time;
-mod rollbacks;
 mod routing;
-mod scans;
 mod service_level;
-mod siblings;
 mod steps;
-mod traffic;
-mod ttl;
-mod values;
-mod votes;
-mod wal_loss;
-mod whole_states;
 
-pub use availability::RequestCounts;
-pub(crate) use chain_log::Sequenced;
-pub(crate) use chain_model::{ChainRequest, Head};
 pub(crate) use chain_routing::ChainEvent;
-pub(crate) use epochs::is_epoch_mismatch;
-pub(crate) use garbage::Leftover;
-pub(crate) use hints::HintBytes;
-pub(crate) use linearizable::{check_keys as check_linearizable, history_of};
 pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
+pub use outcomes::availability::RequestCounts;
+pub(crate) use outcomes::chain_log::Sequenced;
+pub(crate) use outcomes::chain_model::{ChainRequest, Head};
+pub(crate) use outcomes::epochs::is_epoch_mismatch;
+pub(crate) use outcomes::garbage::Leftover;
+pub(crate) use outcomes::hints::HintBytes;
+pub(crate) use outcomes::linearizable::{check_keys as check_linearizable, history_of};
+pub(crate) use outcomes::scans::AnsweredPage;
+pub(crate) use outcomes::traffic::MessageCounts;
 pub(crate) use property::{PendingViolation, node_id_at};
 pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
-pub(crate) use scans::AnsweredPage;
 pub(crate) use service_level::{
     LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, StatusView, has_documented_timing,
 };
 pub(crate) use steps::STRAGGLER_TIMEOUTS;
-pub(crate) use traffic::MessageCounts;
 
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use crate::layout::Layout;
 use crate::table::Table;
-use acked_writes::AckedWriteOracle;
-use availability::AvailabilityOracle;
-use chain_log::ChainLogOracle;
-use chains::ChainOracle;
-use clocks::ClockOracle;
-use detection::DetectionOracle;
-use dots::DotOracle;
-use durable::DurabilityOracle;
-use election::ElectionOracle;
-use later_writes::LaterWriteOracle;
-use linearizable::LinearizabilityOracle;
-use load::LoadOracle;
-use monotonic::MonotonicReadOracle;
+use outcomes::acked_writes::AckedWriteOracle;
+use outcomes::availability::AvailabilityOracle;
+use outcomes::chain_log::ChainLogOracle;
+use outcomes::chains::ChainOracle;
+use outcomes::clocks::ClockOracle;
+use outcomes::detection::DetectionOracle;
+use outcomes::dots::DotOracle;
+use outcomes::durable::DurabilityOracle;
+use outcomes::election::ElectionOracle;
+use outcomes::later_writes::LaterWriteOracle;
+use outcomes::linearizable::LinearizabilityOracle;
+use outcomes::load::LoadOracle;
+use outcomes::monotonic::MonotonicReadOracle;
+use outcomes::purges::PurgeOracle;
+use outcomes::quorums::QuorumIntersectionOracle;
+use outcomes::raft_safety::RaftSafetyOracle;
+use outcomes::rebuild::NewReplicaOracle;
+use outcomes::regions::RegionOracle;
+use outcomes::repair_rate::FlowControlOracle;
+use outcomes::replies::ResponseOracle;
+use outcomes::rollbacks::Rollbacks;
+use outcomes::scans::ScanOracle;
+use outcomes::siblings::SiblingOracle;
+use outcomes::traffic::TrafficOracle;
+use outcomes::ttl::TtlOracle;
+use outcomes::values::ValueOracle;
+use outcomes::votes::VoteDelayOracle;
+use outcomes::wal_loss::WalLossOracle;
 use property::{CheckResult, PropertySet, fail_check};
-use purges::PurgeOracle;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
 use quorate_traces::{OpKind, Plan, Shape, Ttl};
-use quorums::QuorumIntersectionOracle;
-use raft_safety::RaftSafetyOracle;
-use rebuild::NewReplicaOracle;
-use regions::RegionOracle;
-use repair_rate::FlowControlOracle;
-use replies::ResponseOracle;
-use rollbacks::Rollbacks;
-use scans::ScanOracle;
 use serde::{Deserialize, Serialize};
 use service_level::ServiceLevelOracle;
-use siblings::SiblingOracle;
 use std::collections::BTreeMap;
 use steps::StepOracles;
-use traffic::TrafficOracle;
-use ttl::TtlOracle;
-use values::ValueOracle;
-use votes::VoteDelayOracle;
-use wal_loss::WalLossOracle;
 
 /// All oracles, and the per-operation state that they share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -182,7 +111,7 @@ pub(crate) struct Oracles {
     monotonic: MonotonicReadOracle,
     later_writes: LaterWriteOracle,
     regions: RegionOracle,
-    former_replicas: former_replicas::FormerReplicas,
+    former_replicas: outcomes::former_replicas::FormerReplicas,
     available: AvailabilityOracle,
     service_level: Option<ServiceLevelOracle>,
     load: LoadOracle,

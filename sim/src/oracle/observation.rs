@@ -1,12 +1,12 @@
 //! Observations: the events from which the oracles learn about a run. They see nothing else.
 
 use super::chain_routing::ChainEvent;
-use super::garbage::Leftover;
-use super::hints::HintBytes;
+use super::outcomes::garbage::Leftover;
+use super::outcomes::hints::HintBytes;
+use super::outcomes::scans::AnsweredPage;
+use super::outcomes::traffic::MessageCounts;
 use super::property::Property;
-use super::scans::AnsweredPage;
 use super::service_level::ServiceEvent;
-use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
 use quorate_core::cluster::{ClusterState, PartitionConfig};

@@ -1,11 +1,11 @@
 //! Dispatches the steps of a client operation to the oracles: invocation, version assignment, response and completion.
 
-use super::availability::AvailabilityOracle;
-use super::dots::DotOracle;
-use super::monotonic::MonotonicReadOracle;
+use super::outcomes::availability::AvailabilityOracle;
+use super::outcomes::dots::DotOracle;
+use super::outcomes::monotonic::MonotonicReadOracle;
+use super::outcomes::regions::RegionOracle;
+use super::outcomes::ttl::TtlOracle;
 use super::property::{CheckResult, Excusable, PendingViolation, Property, fail_check, node_id_at};
-use super::regions::RegionOracle;
-use super::ttl::TtlOracle;
 use super::{OpState, Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::exemption::Exemption;

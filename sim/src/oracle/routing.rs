@@ -1,11 +1,12 @@
 //! Dispatches each [`Observation`] to the oracles that need it.
 
-use super::acked_writes::AckedWriteOracle;
-use super::availability::AvailabilityOracle;
-use super::election::ElectionOracle;
+use super::outcomes::acked_writes::AckedWriteOracle;
+use super::outcomes::availability::AvailabilityOracle;
+use super::outcomes::election::ElectionOracle;
+use super::outcomes::wal_loss::WalLossOracle;
+use super::outcomes::{epochs, garbage, raft_safety, whole_states};
 use super::property::{PendingViolation, Property, fail_check, node_id_at};
-use super::wal_loss::WalLossOracle;
-use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety, whole_states};
+use super::{Observation, OpState, Oracles, ViolationSink};
 use crate::exemption::Exemption;
 use crate::history::Ending;
 use crate::keys::Keys;

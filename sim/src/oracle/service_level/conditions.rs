@@ -4,7 +4,7 @@
 //! one that says less is still held to what its reachable peers allow.
 
 use crate::layout::Layout;
-use crate::oracle::request_time::longest_round_trips;
+use crate::oracle::outcomes::request_time::longest_round_trips;
 use quorate_core::Service;
 use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::types::config::SLOW_WRITE_DEFAULT;

@@ -87,8 +87,8 @@ mod write_back;
 
 pub(crate) use rebuild::STRAGGLER_TIMEOUTS;
 
-use super::durable::DurabilityOracle;
 use super::observation::{NodeEvent, NodeView};
+use super::outcomes::durable::DurabilityOracle;
 use super::property::{PendingViolation, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;

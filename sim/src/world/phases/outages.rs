@@ -9,7 +9,7 @@
 use super::replicas::{SMALL_RECORD_BYTES, has_room_for_sibling};
 use crate::exemption::Exemption;
 use crate::history::Ending;
-use crate::oracle::election::ELECTION_BOUND_TIMEOUTS;
+use crate::oracle::outcomes::election::ELECTION_BOUND_TIMEOUTS;
 use crate::oracle::{Observation, Property, node_id_at};
 use crate::world::clients::Clients;
 use crate::world::context::Context;
