@@ -10,6 +10,7 @@ use std::fmt::Debug;
 
 /// An action that took place while an event was being handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Action {
     /// The node that acted, or `None` for the network.
     pub node: Option<NodeId>,

@@ -242,33 +242,33 @@ impl Audit {
     pub fn never_fired(&self) -> Vec<FaultKind> {
         self.kinds().filter(|(_, count)| count.planned > 0 && count.fired == 0).map(|(kind, _)| kind).collect()
     }
-}
 
-/// Returns how often each kind of event happened during each activity, as (activity, event, count).
-pub fn pair_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
-    audit.pairs.cells()
-}
+    /// Returns how often each kind of event happened during each activity, as (activity, event, count).
+    pub fn pair_counts(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
+        self.pairs.cells()
+    }
 
-/// Returns how many requests the runs had, and how many of them had a deadline.
-pub fn request_counts(audit: &Audit) -> RequestCounts {
-    audit.requests
-}
+    /// Returns how many requests the runs had, and how many of them had a deadline.
+    pub fn request_counts(&self) -> RequestCounts {
+        self.requests
+    }
 
-/// Returns each coverage point with the number of runs that reached it.
-pub fn coverage_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-    Audit::all_coverage_points().map(|point| (point, audit.points.get(point).map_or(0, |coverage| coverage.runs)))
-}
+    /// Returns each coverage point with the number of runs that reached it.
+    pub fn coverage_counts(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        Self::all_coverage_points().map(|point| (point, self.points.get(point).map_or(0, |coverage| coverage.runs)))
+    }
 
-/// Returns each counted exemption with the number of runs that used it.
-pub fn exemption_counts(audit: &Audit) -> impl Iterator<Item = (Exemption, u64)> + '_ {
-    let counted = Exemption::ALL.iter().filter(|it| it.is_counted());
-    counted.map(|it| (*it, audit.exemptions.get(it.name()).copied().unwrap_or(0)))
-}
+    /// Returns each counted exemption with the number of runs that used it.
+    pub fn exemption_counts(&self) -> impl Iterator<Item = (Exemption, u64)> + '_ {
+        let counted = Exemption::ALL.iter().filter(|it| it.is_counted());
+        counted.map(|it| (*it, self.exemptions.get(it.name()).copied().unwrap_or(0)))
+    }
 
-/// Returns whether the search for an order of a key's operations has used up its budget, which leaves a run without a
-/// verdict.
-pub fn has_undecided_history(audit: &Audit) -> bool {
-    audit.exemptions.contains_key(Exemption::SearchBudget.name())
+    /// Returns whether the search for an order of a key's operations has used up its budget, which leaves a run without a
+    /// verdict.
+    pub fn has_undecided_history(&self) -> bool {
+        self.exemptions.contains_key(Exemption::SearchBudget.name())
+    }
 }
 
 /// Returns whether a coverage point belongs to `Command::Remove`, which only the request path sends.

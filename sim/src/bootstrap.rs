@@ -8,9 +8,7 @@ use quorate_core::types::id::ClusterId;
 use quorate_core::types::keyspace::Keyspace;
 use quorate_core::types::keyspace::Regional;
 use quorate_core::types::time::Duration;
-use quorate_traces::KeyspacePlan;
-use quorate_traces::Plan;
-use quorate_traces::{Cluster, Shape};
+use quorate_traces::{Cluster, KeyspacePlan, Plan, Shape};
 use std::collections::BTreeMap;
 
 /// Returns the bootstrap configuration of the plan's cluster.

@@ -20,6 +20,7 @@ pub enum Ending {
 
 /// One client operation, including all its retries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct OpRecord {
     /// The operation's number in the plan. The reads of the final phase continue the numbering.
     pub op: u32,

@@ -2,10 +2,8 @@
 
 use quorate_core::types::config::Member;
 use quorate_core::types::id::NodeId;
-use quorate_traces::Plan;
+use quorate_traces::{Cluster, LayoutPlan, MemberPlan, Plan};
 
-use quorate_traces::Cluster;
-use quorate_traces::internal::{LayoutPlan, MemberPlan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

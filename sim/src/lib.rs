@@ -72,7 +72,7 @@ pub use history::{Ending, OpRecord};
 pub use oracle::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
-pub use run::{EVENTS_MAX, record, run, run_until};
+pub use run::{EVENTS_MAX, record, run};
 pub use world::machine::disk;
 
 /// The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
@@ -89,7 +89,6 @@ pub mod runner {
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::{coverage_counts, exemption_counts, has_undecided_history, pair_counts, request_counts};
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::explain::calls::describe_calls;

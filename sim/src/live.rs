@@ -17,8 +17,7 @@ use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::Record;
 use quorate_core::{Input, Node};
-use quorate_traces::Plan;
-use quorate_traces::internal::{FrontendEnd, FrontendInput, FrontendPlan};
+use quorate_traces::{FrontendEnd, FrontendInput, FrontendPlan, Plan};
 use std::sync::Arc;
 
 /// A run in progress. Nodes are zero-based indexes, and times are in microseconds.

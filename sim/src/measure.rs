@@ -3,7 +3,6 @@
 
 use crate::generate::realistic::deployment::Deployment;
 
-use crate::audit::has_undecided_history;
 use crate::bootstrap::bootstrap_config;
 use crate::layout::Layout;
 use crate::report::Report;
@@ -51,7 +50,7 @@ pub fn measure(plan: &Plan, times: &[u64]) -> Result<Measurement, String> {
     let values = (0..plan.ops.len() as u32).map(|op| world.clients.values_read(op).to_vec()).collect();
     let findings = world.cx.oracles.findings.clone().unwrap_or_default();
     let report = build_report(plan, world);
-    if has_undecided_history(&report.audit) {
+    if report.audit.has_undecided_history() {
         return Err("a key has too many concurrent operations for the linearizability check".to_owned());
     }
     Ok(Measurement { report, values, loads, findings })

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The result of one run, as plain data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Report {
     /// The name of the scenario.
     pub scenario: String,

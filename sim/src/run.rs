@@ -1,6 +1,5 @@
 //! Runs one plan and produces its report.
 
-use crate::audit::has_undecided_history;
 use crate::oracle::{Observation, Property, Violation};
 use crate::report::{Report, key_names};
 use crate::world::{Phase, World};
@@ -15,19 +14,14 @@ pub const EVENTS_MAX: u64 = 5_000_000;
 ///
 /// A panic in a node, the store or the simulator is reported as a violation like any other.
 pub fn run(plan: &Plan) -> Report {
-    run_until(plan, EVENTS_MAX)
-}
-
-/// Runs a plan for at most `events_max` events. A run that is cut short skips the end-of-run checks.
-pub fn run_until(plan: &Plan, events_max: u64) -> Report {
-    run_cancellable(plan, events_max, &|| false).expect("the run is never cancelled")
+    run_cancellable(plan, &|| false).expect("the run is never cancelled")
 }
 
 /// The number of events between checks for cancellation.
 const CANCEL_CHECK_INTERVAL: u64 = 8_192;
 
-/// Like `run_until`, but returns `None` if `is_cancelled` returns `true` before the run ends.
-pub(crate) fn run_cancellable(plan: &Plan, events_max: u64, is_cancelled: &dyn Fn() -> bool) -> Option<Report> {
+/// Like [`run`], but returns `None` if `is_cancelled` returns `true` before the run ends.
+pub(crate) fn run_cancellable(plan: &Plan, is_cancelled: &dyn Fn() -> bool) -> Option<Report> {
     let mut world = match catch_panic(plan.shape.seed, || World::new(plan)) {
         Ok(Ok(world)) => world,
         Ok(Err(message)) => {
@@ -39,14 +33,14 @@ pub(crate) fn run_cancellable(plan: &Plan, events_max: u64, is_cancelled: &dyn F
     let mut until = 0;
     let result = catch_panic(plan.shape.seed, || {
         // If a slice ends with fewer events than it was allowed, the event queue is empty.
-        while world.events == until && until < events_max && !world.is_over() && !is_cancelled() {
-            until = events_max.min(until + CANCEL_CHECK_INTERVAL);
+        while world.events == until && until < EVENTS_MAX && !world.is_over() && !is_cancelled() {
+            until = EVENTS_MAX.min(until + CANCEL_CHECK_INTERVAL);
             world.run(until);
         }
     });
     match result {
         Err(violation) => world.cx.violations.push(Violation { at: world.cx.now, ..*violation }),
-        Ok(()) if world.events == until && until < events_max && !world.is_over() => return None,
+        Ok(()) if world.events == until && until < EVENTS_MAX && !world.is_over() => return None,
         Ok(()) => {}
     }
     Some(build_report(plan, world))
@@ -115,7 +109,7 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
     world.cx.audit.requests = world.cx.oracles.requests;
     world.cx.audit.record_exemptions(world.cx.oracles.exemptions.used);
     let has_diverged = world.cx.frontend.as_ref().is_some_and(|calls| !calls.matches_recording());
-    let is_undecided = !world.phase.is_over() || has_diverged || has_undecided_history(&world.cx.audit);
+    let is_undecided = !world.phase.is_over() || has_diverged || world.cx.audit.has_undecided_history();
     let (keys, history) = match world.cx.frontend.take() {
         Some(calls) => (calls.key_names(), calls.history),
         None => (key_names(&world.cx.keys), world.clients.history(&world.cx)),

@@ -1,6 +1,6 @@
 //! Pins the list of exemptions, and checks that each weakness of the store is still there.
 
-use quorate_sim::internal::{Exemption, ExemptionClass, exemption_counts};
+use quorate_sim::internal::{Exemption, ExemptionClass};
 use quorate_sim::{GenerateOptions, VerdictWord, generate, run};
 use quorate_traces::corpus::load_all;
 use std::path::Path;
@@ -31,7 +31,7 @@ fn each_weakness_has_a_trace_that_passes_only_with_it() {
         plan.strict.retain(|name| *name != strict);
         let report = run(&plan);
         assert_eq!(report.verdict, VerdictWord::Ok, "{:?}", report.first());
-        assert!(exemption_counts(&report.audit).any(|count| count == (weakness, 1)));
+        assert!(report.audit.exemption_counts().any(|count| count == (weakness, 1)));
     }
 }
 

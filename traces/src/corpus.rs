@@ -16,6 +16,7 @@ const SUFFIX: &str = ".trace.jsonl";
 
 /// One trace in the corpus.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Committed {
     /// The path of its file.
     pub file: PathBuf,

@@ -1,4 +1,4 @@
-//! The parts of a plan that describe a real cluster or an experiment, for which its shape has no field.
+//! The parts of a plan that describe a real cluster or an experiment.
 
 use serde::{Deserialize, Serialize};
 

@@ -42,8 +42,11 @@ mod trigger;
 pub mod words;
 mod workload;
 
+pub use application::{ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds, TaskFault, TaskFaultKind};
 pub use directive::{Act, Directive, MessageName};
+pub use environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
 pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
+pub use frontend::{ConnectionFault, ConnectionFaultKind, Connections, FrontendEnd, FrontendInput, FrontendPlan};
 pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
 pub use node::{Divergence, NodeTrace, Step};
@@ -57,20 +60,12 @@ pub use plan::{
 pub use steps::PlanStep;
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 pub use trigger::{Transition, TriggerPlan, TriggeredFault};
-pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan};
+pub use workload::{KeyCondition, KeyStep, OutageKind, OutagePlan, RealisticPlan, ScanPlan, TransactionPlan};
 
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::application::{
-        ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds, TaskFault, TaskFaultKind,
-    };
-    pub use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
-    pub use crate::frontend::{
-        ConnectionFault, ConnectionFaultKind, Connections, FrontendEnd, FrontendInput, FrontendPlan,
-    };
     pub use crate::json::Json;
-    pub use crate::workload::{OutageKind, OutagePlan, RealisticPlan};
 }
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.

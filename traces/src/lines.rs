@@ -27,6 +27,7 @@ pub struct LineError {
 
 /// An error while reading or writing a trace. Nothing was run.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TraceError {
     /// A file system error.
     #[error("{}: {source}", file.display())]

@@ -111,7 +111,7 @@ impl std::fmt::Display for OutagePlan {
     }
 }
 
-/// The settings of a run on realistic hardware that its shape has no field for.
+/// The settings of a run on realistic hardware.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RealisticPlan {

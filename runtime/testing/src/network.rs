@@ -12,8 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_core::types::id::NodeId;
 use quorate_sim::internal::CLIENTS_START;
-use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections};
-use quorate_traces::{Latency, Plan};
+use quorate_traces::{ConnectionFault, ConnectionFaultKind, Connections, Latency, Plan};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_traces::internal::{CallOutcome, Seconds};
+use quorate_traces::{CallOutcome, Seconds};
 
 use crate::journal::Journal;
 

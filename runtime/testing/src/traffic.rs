@@ -1,7 +1,7 @@
 //! The record of all writes on the clients' connections. Two runs of a deterministic test have the same one.
 
 use bytes::Bytes;
-use quorate_traces::internal::Seconds;
+use quorate_traces::Seconds;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The bytes that a report shows of a write, on either side of the first difference.

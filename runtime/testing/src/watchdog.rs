@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use quorate_traces::internal::Seconds;
+use quorate_traces::Seconds;
 use tokio::sync::Notify;
 
 const TICK: Duration = Duration::from_millis(100);

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use quorate_client::Error;
 use quorate_testing::{FaultKind, Sim, Simulation};
-use quorate_traces::PlanTrace;
-use quorate_traces::internal::ApplicationEvent;
+use quorate_traces::{ApplicationEvent, PlanTrace};
 
 use crate::support::{assert_says, output_of_own_process};
 

@@ -222,7 +222,7 @@ impl Session {
     }
 
     /// Branches the run by adding a directive for a message that has not been sent yet.
-    pub fn add_directive(&mut self, directive: Directive) {
+    pub(crate) fn add_directive(&mut self, directive: Directive) {
         self.log(Edit::AddDirective(directive.clone()));
         self.world.cx.observe(Observation::PlanAbandoned);
         self.world.hosts.network.add_directive(&directive);

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 
 /// The result of an exploration.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Explored {
     /// The number of distinct states visited.
     pub states: usize,

@@ -15,6 +15,7 @@ const FIELDS_MAX: usize = 12;
 
 /// The point at which two runs diverge.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Divergence {
     /// The number of events after which the digests first differ.
     pub step: u64,

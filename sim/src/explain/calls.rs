@@ -2,7 +2,7 @@
 //!
 //! Each of the latter is followed by what became of its attempts, which the application could not see.
 
-use quorate_traces::internal::{ApplicationEvent, Attempt, Call, CallOutcome, Seconds};
+use quorate_traces::{ApplicationEvent, Attempt, Call, CallOutcome, Seconds};
 
 /// The calls and log lines before the failure that are shown in any case.
 const LAST_EVENTS: usize = 8;

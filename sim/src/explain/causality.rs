@@ -19,6 +19,7 @@ const MESSAGES_MAX: usize = 1_000;
 
 /// The result of a causal analysis.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct CausalAnalysis {
     /// The violated property.
     pub property: Property,

@@ -4,9 +4,8 @@
 
 use crate::generate::outages::HUNG_DISK_LATENCY;
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{ApplicationEvent, ConnectionFault, Connections, Seconds};
 use quorate_traces::words::span;
-use quorate_traces::{CrashPoint, Fault, FaultRecord, Plan};
+use quorate_traces::{ApplicationEvent, ConnectionFault, Connections, CrashPoint, Fault, FaultRecord, Plan, Seconds};
 use std::collections::BTreeSet;
 
 /// A fault of the cluster, of connections or of a task, or a change of the members.

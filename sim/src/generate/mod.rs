@@ -56,6 +56,7 @@ use version2::Features;
 
 /// The kind of run to generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Scenario {
     /// Swarm testing over all features and faults.
     #[default]

@@ -6,8 +6,7 @@ use crate::rng::{Purpose, Stream};
 use quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
-use quorate_traces::internal::{OutageKind, OutagePlan};
-use quorate_traces::{Fault, FaultKind, Plan};
+use quorate_traces::{Fault, FaultKind, OutageKind, OutagePlan, Plan};
 
 /// The latency of a slow disk that [`add_hang_step`] turns into a hang.
 pub(crate) const HUNG_DISK_LATENCY: u64 = 60_000_000;

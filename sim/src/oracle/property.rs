@@ -433,6 +433,7 @@ pub const UNDETECTED_DISK_LOSS: &str = "disk: data reported as durable may be lo
 
 /// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Violation {
     /// The violated property.
     pub property: Property,

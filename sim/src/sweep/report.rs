@@ -4,7 +4,7 @@
 //! Nothing in a report depends on a clock or on the order in which threads finished. Shards are merged with
 //! [`SweepReport::add`]; once all are present, the result equals the report of an unsharded sweep.
 
-use crate::audit::{FaultCounts, exemption_counts};
+use crate::audit::FaultCounts;
 use crate::oracle::Property;
 use crate::sweep::runner::{SeedResult, Summary};
 use quorate_traces::VerdictWord;
@@ -122,7 +122,7 @@ impl SweepReport {
         for (activity, event, count) in summary.audit.pairs.cells() {
             pairs.entry(activity.to_owned()).or_default().insert(event.to_owned(), count);
         }
-        let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| (it.name().to_owned(), runs)).collect();
+        let exemptions = summary.audit.exemption_counts().map(|(it, runs)| (it.name().to_owned(), runs)).collect();
 
         Self {
             swept,

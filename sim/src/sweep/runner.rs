@@ -6,7 +6,7 @@
 use crate::audit::Audit;
 use crate::generate::{GenerateOptions, generate};
 use crate::report::Report;
-use crate::run::{EVENTS_MAX, run_cancellable};
+use crate::run::run_cancellable;
 use quorate_traces::{Plan, VerdictWord};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -45,6 +45,7 @@ pub struct ElapsedMicros(pub u64);
 
 /// The result of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SeedResult {
     /// The seed.
     #[serde(with = "quorate_traces::names::seed")]
@@ -162,7 +163,7 @@ pub fn sweep_with(
 ) -> Summary {
     let run = |seed| {
         let plan = generate(seed);
-        run_cancellable(&plan, EVENTS_MAX, is_cancelled).map(|report| (plan, report))
+        run_cancellable(&plan, is_cancelled).map(|report| (plan, report))
     };
     sweep_runs(&run, sweep, is_cancelled, on_event)
 }

@@ -138,7 +138,7 @@ impl Context {
         }
     }
 
-    /// See [`quorate_traces::internal::ExperimentPlan::allows_overload`].
+    /// See [`quorate_traces::ExperimentPlan::allows_overload`].
     pub(crate) fn allows_overload(&self) -> bool {
         self.oracles.findings.is_some()
     }

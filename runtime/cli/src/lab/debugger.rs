@@ -8,7 +8,6 @@ use std::path::Path;
 use std::str::FromStr;
 
 use quorate_core::types::id::NodeId;
-use quorate_sim::internal::has_undecided_history;
 use quorate_sim::{
     Condition, Difference, EVENTS_MAX, Halt, Plan, Report, Session, TimeTravel, VerdictWord, differences,
 };
@@ -120,7 +119,7 @@ fn describe_report(report: &Report) -> String {
     let verdict = match report.verdict {
         VerdictWord::Ok => "ok",
         VerdictWord::Violation => "violation",
-        VerdictWord::Unknown if has_undecided_history(&report.audit) => UNDECIDED,
+        VerdictWord::Unknown if report.audit.has_undecided_history() => UNDECIDED,
         VerdictWord::Unknown => "not finished",
     };
     let mut text = format!("{verdict}  {} events  {} operations started\n", report.events, report.history.len());

@@ -14,7 +14,6 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::failure::{FailureContext, format_failure};
-use quorate_sim::internal::has_undecided_history;
 use quorate_sim::{Condition, EVENTS_MAX, EventInfo, Halt, Report, Session, TimeTravel, VerdictWord};
 use quorate_traces::PlanTrace;
 use serde_json::json;
@@ -266,7 +265,7 @@ fn text(
         VerdictWord::Ok => "ok",
         VerdictWord::Violation => "violation",
         VerdictWord::Unknown if stopped_early => "not checked: the run was stopped early",
-        VerdictWord::Unknown if has_undecided_history(&report.audit) => UNDECIDED,
+        VerdictWord::Unknown if report.audit.has_undecided_history() => UNDECIDED,
         VerdictWord::Unknown if trace.is_some_and(|it| it.plan.frontend.is_some()) => {
             "unknown: the nodes answer differently now, so run the test or the seed again"
         }

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_client::internal::connection::Reply;
 use quorate_client::{Cause, Error};
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds};
+use quorate_traces::{ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds};
 
 use crate::traffic::Side;
 use stored::StoredStates;

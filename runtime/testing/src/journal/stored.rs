@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::types::id::Key;
 use quorate_core::types::version::{Hlc, Record, Version};
-use quorate_traces::internal::ApplicationEvent;
+use quorate_traces::ApplicationEvent;
 
 use super::text;
 

@@ -14,7 +14,7 @@ use quorate_sim::Property::CommandService;
 use tokio::time::timeout_at;
 
 use super::context::{CheckResult, Context, Violation};
-use quorate_traces::internal::Seconds;
+use quorate_traces::Seconds;
 
 /// The wait for one reply in microseconds: of a client that gives up, and of any other once the cluster is stable.
 const IMPATIENT_WAIT: u64 = 700_000;

@@ -11,8 +11,7 @@ use super::{MS, SECOND};
 use crate::generate::{GenerateOptions, outages, sockets};
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{ConnectionFault, Connections, TaskFault, TaskFaultKind};
-use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
+use quorate_traces::{ConnectionFault, Connections, Fault, FaultKind, FaultRecord, Plan, TaskFault, TaskFaultKind};
 
 /// The draws after which the allowed kinds of faults count as impossible in this cluster.
 const DRAWS_MAX: usize = 64;

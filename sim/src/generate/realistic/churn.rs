@@ -9,9 +9,8 @@ use crate::generate::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::Mode;
-use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{Cluster, KeyspacePlan, Latency, Op, OpKind, Plan, Ttl};
+use quorate_traces::{Cluster, KeyspacePlan, Latency, Op, OpKind, Plan, RealisticPlan, Ttl};
 
 /// One default seed in this many has churn.
 const ONE_IN: u64 = 128;

@@ -14,9 +14,11 @@ use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::{Keyspace, Mode, Regional};
 use quorate_core::types::time::Duration;
-use quorate_traces::internal::{ExperimentPlan, FrontendPlan, LayoutPlan, MemberPlan, RealisticPlan};
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, Cluster, FaultKind, KeyspacePlan, Latency, Level, Plan};
+use quorate_traces::{
+    ClockPlan, Cluster, ExperimentPlan, FaultKind, FrontendPlan, KeyspacePlan, Latency, LayoutPlan, Level, MemberPlan,
+    Plan, RealisticPlan,
+};
 
 /// The scenario name in the traces of these runs.
 const SCENARIO: &str = "config";

@@ -9,8 +9,7 @@ use super::faults::{START, crash};
 use crate::layout::Layout;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{LayoutPlan, MemberPlan};
-use quorate_traces::{Fault, FaultRecord, Plan};
+use quorate_traces::{Fault, FaultRecord, LayoutPlan, MemberPlan, Plan};
 
 /// Puts the machines into zones and hosts of uneven sizes. Each stays in its region.
 pub(crate) fn add_layout(plan: &mut Plan, rng: &mut Stream) {

@@ -7,8 +7,7 @@ use crate::layout::Layout;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
-use quorate_traces::internal::RealisticPlan;
-use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan};
+use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan, RealisticPlan};
 
 /// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.
 pub(super) const START: u64 = 8 * SECOND;

@@ -8,8 +8,10 @@ use super::{MS, SECOND};
 use crate::generate::GenerateOptions;
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::NodeId;
-use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, MemberPlan};
-use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
+use quorate_traces::{
+    Cluster, ConnectionFault, ConnectionFaultKind, Connections, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord,
+    MemberPlan, Plan,
+};
 
 /// The time at which the clients start.
 pub const CLIENTS_START: u64 = START;

@@ -12,9 +12,10 @@ use crate::generate::{GenerateOptions, sockets, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
-use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan, Ttl};
+use quorate_traces::{
+    Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan, RealisticPlan, Ttl,
+};
 
 /// One in this many of the default seeds that are not realistic otherwise.
 const ONE_IN: u64 = 6;

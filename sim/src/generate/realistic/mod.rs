@@ -28,10 +28,9 @@ use old_disk::has_old_disk;
 use quorate_core::types::config::{Config, server_defaults};
 use quorate_core::types::keyspace::Mode;
 use quorate_core::types::time::Duration;
-use quorate_traces::internal::RealisticPlan;
 use quorate_traces::{
-    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
-    Shape, Timeouts,
+    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, RealisticPlan,
+    Scheduler, ServicePlan, Shape, Timeouts,
 };
 use restore::has_restore;
 use suspend::has_suspended_reader;

@@ -8,9 +8,8 @@ use crate::oracle::LARGE_BYTES_MIN;
 use crate::rng::Stream;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::{Levels, Mode};
-use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{Cluster, KeyspacePlan, Level, Op, OpKind, Plan};
+use quorate_traces::{Cluster, KeyspacePlan, Level, Op, OpKind, Plan, RealisticPlan};
 
 /// Enough clients that one is rarely still waiting for a timeout when its next request is due.
 const CLIENTS: u32 = 8;

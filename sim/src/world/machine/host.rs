@@ -23,8 +23,7 @@ use quorate_core::types::limits::Limits;
 use quorate_core::types::row::Row;
 use quorate_core::types::time::Duration;
 use quorate_core::{Effect, IdentityStatus, Node};
-use quorate_traces::Plan;
-use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
+use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Plan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 

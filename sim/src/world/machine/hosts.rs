@@ -18,8 +18,9 @@ use quorate_core::types::row::{Row, RowKind, RowRange};
 use quorate_core::types::time::Duration;
 use quorate_core::types::version::Hlc;
 use quorate_core::{Effects, IdentityStatus};
-use quorate_traces::Plan;
-use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, Shape, TriggerPlan};
+use quorate_traces::{
+    DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, Plan, Shape, TriggerPlan,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

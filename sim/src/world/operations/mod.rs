@@ -26,8 +26,7 @@ use quorate_core::operator::{Advice, Command, Obstacle, Outcome, Procedure, Surv
 use quorate_core::types::config::Config;
 use quorate_core::types::id::Epoch;
 use quorate_core::types::time::Instant;
-use quorate_traces::Plan;
-use quorate_traces::{OperatorAction, OperatorStep};
+use quorate_traces::{OperatorAction, OperatorStep, Plan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -20,8 +20,7 @@ use quorate_core::cluster::ClusterVersion;
 use quorate_core::cluster::availability::{failures_without, keyspace_health};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Versions;
-use quorate_traces::internal::{OutageKind, OutagePlan};
-use quorate_traces::{DiskFate, Level};
+use quorate_traces::{DiskFate, Level, OutageKind, OutagePlan};
 use serde::{Deserialize, Serialize};
 
 /// The most keys that are written during one outage.

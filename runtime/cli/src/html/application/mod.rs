@@ -9,7 +9,7 @@ use std::fmt::Write;
 use quorate_core::types::id::NodeId;
 use quorate_sim::internal::{FaultPeriod, fault_periods};
 use quorate_sim::{Plan, Report};
-use quorate_traces::internal::{ApplicationEvent, Attempt, Call, CallOutcome, Seconds};
+use quorate_traces::{ApplicationEvent, Attempt, Call, CallOutcome, Seconds};
 
 use super::escape;
 use rows::{Item, Row, rows};

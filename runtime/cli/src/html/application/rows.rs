@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate_sim::internal::FaultPeriod;
-use quorate_traces::internal::{ApplicationEvent, Attempt, Call};
+use quorate_traces::{ApplicationEvent, Attempt, Call};
 
 /// The rows that are kept before the first fault, and at the end, if not all fit.
 const ROWS_BEFORE_FAULT: usize = 20;

@@ -5,13 +5,10 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use quorate_sim::Property;
-use quorate_sim::internal::{
-    ExemptionClass, RequestCounts, coverage_counts, exemption_counts, has_undecided_history, pair_counts,
-    request_counts,
-};
+use quorate_sim::internal::{ExemptionClass, RequestCounts};
 use quorate_sim::runner::Summary;
-use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
+use quorate_traces::{FaultKind, MemberPlan};
 use serde_json::{Value, json};
 
 use super::SweepArgs;
@@ -20,7 +17,6 @@ use crate::shared::console::{Console, Format, print_line};
 use crate::shared::escape::escape;
 use crate::shared::units::{self, format_duration, grouped};
 use crate::shared::version;
-use quorate_traces::internal::MemberPlan;
 
 /// The width of the summary. Only the verdict may be wider, because scripts read it as the last line.
 const COLUMNS: usize = 80;
@@ -166,7 +162,7 @@ fn properties(summary: &Summary) -> String {
 }
 
 fn deadlines(summary: &Summary) -> String {
-    let RequestCounts { all, with_deadline } = request_counts(&summary.audit);
+    let RequestCounts { all, with_deadline } = summary.audit.request_counts();
     match (100 * with_deadline).checked_div(all) {
         Some(percent) => format!("{percent}% of {} requests had a deadline", grouped(all)),
         None => "no request had a deadline".to_owned(),
@@ -175,7 +171,9 @@ fn deadlines(summary: &Summary) -> String {
 
 /// Lists the weaknesses of the store, and the gaps of the model and of the checks, that some seed has met.
 fn excused_weaknesses(summary: &Summary) -> Option<String> {
-    let used: Vec<String> = exemption_counts(&summary.audit)
+    let used: Vec<String> = summary
+        .audit
+        .exemption_counts()
         .filter(|(it, runs)| *runs > 0 && !matches!(it.class(), ExemptionClass::Impossible | ExemptionClass::Stated))
         .map(|(exemption, runs)| format!("{} in {}", exemption.name(), units::seeds(runs)))
         .collect();
@@ -226,7 +224,7 @@ fn details(summary: &Summary) -> Vec<String> {
         let violations = violated.get(property.name()).copied().unwrap_or(0);
         format!("  property  {} {}", property.name(), result(summary.audit.runs_that_checked(*property), violations))
     });
-    let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| {
+    let exemptions = summary.audit.exemption_counts().map(|(it, runs)| {
         format!("  exemption {} ({}) applied in {}", it.name(), it.class().name(), units::seeds(runs))
     });
     let planned = summary.audit.kinds().filter(|(_, count)| count.planned > 0);
@@ -242,7 +240,7 @@ fn details(summary: &Summary) -> Vec<String> {
             format!("  coverage  {:>9}  {point} ({})", grouped(*count), counted(situation_count as usize, "situation"))
         }
     });
-    let pairs = pair_counts(&summary.audit).map(|(activity, event, count)| {
+    let pairs = summary.audit.pair_counts().map(|(activity, event, count)| {
         let count = if count == 0 { "never".to_owned() } else { grouped(count) };
         format!("  pair      {count:>9}  {event} during {activity}")
     });
@@ -280,7 +278,7 @@ fn last_line(run: &SweepArgs, results: &SweepResults<'_>) -> String {
         0 => format!("OK  {seeds}, 0 violations{interrupted}"),
         unknown => {
             let first = summary.bad[0].seed;
-            let cause = if has_undecided_history(&summary.audit) { "; a search has used up its budget" } else { "" };
+            let cause = if summary.audit.has_undecided_history() { "; a search has used up its budget" } else { "" };
             format!(
                 "UNKNOWN  0 violations in {seeds}, {unknown} without a verdict, first {first:#x}{cause}{interrupted}"
             )
@@ -307,7 +305,7 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
     let checked: BTreeMap<&str, u64> =
         Property::ALL.iter().map(|property| (property.name(), summary.audit.runs_that_checked(*property))).collect();
     let exemptions: BTreeMap<&str, u64> =
-        exemption_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
+        summary.audit.exemption_counts().map(|(it, runs)| (it.name(), runs)).collect();
     let verdict = last_line(run, results);
     json!({
         "t": "summary", "schema": "quorate.sim/1",
@@ -320,11 +318,11 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered, "checked": checked,
         "guarantees": checked,
-        "exemptions": exemptions, "requests": request_counts(&summary.audit),
+        "exemptions": exemptions, "requests": summary.audit.request_counts(),
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
-        "coverage_seeds": coverage_counts(&summary.audit).collect::<BTreeMap<_, _>>(),
+        "coverage_seeds": summary.audit.coverage_counts().collect::<BTreeMap<_, _>>(),
         "situations": summary.audit.situations(),
-        "pairs": pair_counts(&summary.audit).collect::<Vec<_>>(),
+        "pairs": summary.audit.pair_counts().collect::<Vec<_>>(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,
     })
 }

@@ -109,7 +109,7 @@ impl SimDisk {
     }
 
     /// Cancels all armed faults.
-    pub fn disarm(&mut self) {
+    pub(crate) fn disarm(&mut self) {
         self.armed.clear();
     }
 
@@ -119,7 +119,7 @@ impl SimDisk {
     }
 
     /// Returns the faults triggered since the last call.
-    pub fn take_triggered(&mut self) -> Vec<Fault> {
+    pub(crate) fn take_triggered(&mut self) -> Vec<Fault> {
         std::mem::take(&mut self.triggered)
     }
 
@@ -187,7 +187,7 @@ impl SimDisk {
     }
 
     /// Returns the sector in which the latest write was meant to end.
-    pub fn written_last(&self) -> Option<(SegmentId, u64)> {
+    pub(crate) fn written_last(&self) -> Option<(SegmentId, u64)> {
         self.written_last
     }
 
@@ -242,7 +242,7 @@ impl SimDisk {
 
     /// Returns whether data reported as durable may be gone without any sign, because a crash followed a lying sync, or
     /// a read or write was misdirected.
-    pub fn has_undetected_loss(&self) -> bool {
+    pub(crate) fn has_undetected_loss(&self) -> bool {
         self.has_undetected_loss
     }
 

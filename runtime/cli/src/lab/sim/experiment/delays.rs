@@ -1,6 +1,6 @@
 //! Parses a distribution of delays, such as `91% pareto(0.2ms, 10) + 9% exp(0.6ms)`, into the quantiles that a plan holds.
 
-use quorate_traces::internal::Quantiles;
+use quorate_traces::Quantiles;
 
 use super::values::micros;
 

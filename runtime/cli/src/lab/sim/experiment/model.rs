@@ -5,9 +5,8 @@
 //!
 //! See Bailis et al., *Probabilistically Bounded Staleness for Practical Partial Quorums* (VLDB 2012), section 4.
 
-use quorate_traces::KeyspacePlan;
-use quorate_traces::internal::Quantiles;
 use quorate_traces::names::Blob;
+use quorate_traces::{KeyspacePlan, Quantiles};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

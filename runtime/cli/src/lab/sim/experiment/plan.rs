@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::{Levels, Mode};
-use quorate_traces::internal::ExperimentPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan};
+use quorate_traces::{CrashPoint, DiskFate, ExperimentPlan, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -5,8 +5,7 @@ use std::path::Path;
 use clap::ValueEnum;
 use quorate_core::types::id::{Key, NodeId};
 use quorate_sim::internal::{Deployment, Hardware};
-use quorate_traces::Level;
-use quorate_traces::internal::{MessageDelays, Quantiles};
+use quorate_traces::{Level, MessageDelays, Quantiles};
 
 use super::file::Settings;
 use super::values::{self, count, micros, one_of, positive_micros, size};
