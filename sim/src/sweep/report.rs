@@ -41,6 +41,7 @@ pub struct SweepSpec {
 
 /// The result of a sweep, or of some of its shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SweepReport {
     /// The sweep that this report belongs to.
     pub swept: SweepSpec,
