@@ -72,8 +72,7 @@ pub use history::{Ending, OpRecord};
 pub use oracle::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
-pub use run::{EVENTS_MAX, record, run, run_until};
-pub use sweep::summary;
+pub use run::{EVENTS_MAX, record, run};
 pub use world::machine::disk;
 
 /// The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
@@ -83,15 +82,13 @@ pub mod failure {
 
 /// Runs many seeds in parallel, with a result that does not depend on the threads.
 pub mod runner {
+    pub use crate::sweep::report::{SweepReport, SweepSpec};
     pub use crate::sweep::runner::{ElapsedMicros, SeedResult, Summary, Sweep, SweepEvent, sweep, sweep_with};
 }
 
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::{
-        coverage_counts, exemption_counts, guarantee_counts, has_undecided_history, pair_counts, request_counts,
-    };
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::explain::calls::describe_calls;
@@ -101,12 +98,10 @@ pub mod internal {
     pub use crate::generate::realistic::application::{Target, Tolerance, add_application_faults};
     pub use crate::generate::realistic::deployment::{Deployment, Hardware};
     pub use crate::generate::realistic::frontend::{CLIENTS_START, add_cluster_changes, without_member_change};
-    pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::live::{Findings, LiveProcess, LiveRun, Recording};
     pub use crate::measure::{Measurement, measure};
-    pub use crate::oracle::{Guarantee, RequestCounts};
-    pub use crate::sweep::report::SweepReport;
-    pub use crate::sweep::runner::{sweep_runs, sweep_with};
+    pub use crate::oracle::RequestCounts;
+    pub use crate::sweep::runner::sweep_runs;
     pub use crate::world::Load;
     pub use crate::world::machine::clock::WALL_CLOCK_START;
 }

@@ -4,7 +4,7 @@
 //! in any build, without the front ends and their clients.
 
 use crate::exemption::Exemption;
-use crate::oracle::{Guarantee, Invariant, Violation};
+use crate::oracle::{Property, Violation};
 use crate::report::Report;
 use crate::run::{build_report, catch_panic};
 use crate::world::frontend::schedule_next;
@@ -17,8 +17,7 @@ use quorate_core::types::id::{CallId, Key, NodeId, StoreToken};
 use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::Record;
 use quorate_core::{Input, Node};
-use quorate_traces::internal::{FrontendEnd, FrontendInput, FrontendPlan};
-use quorate_traces::{Plan, WorkloadStep};
+use quorate_traces::{FrontendEnd, FrontendInput, FrontendPlan, Plan};
 use std::sync::Arc;
 
 /// A run in progress. Nodes are zero-based indexes, and times are in microseconds.
@@ -41,14 +40,14 @@ pub struct LiveProcess<'a> {
 /// What the clients of a run have found.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// The guarantees that they have tested.
-    pub checked: Vec<Guarantee>,
+    /// The properties that they have tested.
+    pub checked: Vec<Property>,
     /// The exemptions that have excused a failure.
     pub exemptions: Vec<Exemption>,
     /// The coverage points that the front ends have reached.
     pub coverage_points: Vec<&'static str>,
     /// The first violation.
-    pub violation: Option<(Guarantee, String)>,
+    pub violation: Option<(Property, String)>,
 }
 
 /// The inputs and the result of a finished run.
@@ -155,7 +154,7 @@ impl LiveRun {
         let at = self.world.cx.now;
         let plan = Arc::clone(&self.world.cx.plan);
         let calls = self.calls();
-        let violation = findings.violation.map(|(guarantee, message)| (guarantee.name().to_owned(), message));
+        let violation = findings.violation.map(|(property, message)| (property.name().to_owned(), message));
         let end = FrontendEnd { at, responses: calls.response_digest.value(), traffic, violation };
         Arc::make_mut(&mut calls.plan).end = Some(end);
         let recording = Recording { plan, frontend: Arc::clone(&calls.plan), inputs: Arc::clone(&calls.inputs) };
@@ -165,8 +164,8 @@ impl LiveRun {
 
         findings.coverage_points.into_iter().for_each(|point| self.world.cx.count_event(point));
         let oracles = &mut self.world.cx.oracles;
-        for guarantee in findings.checked {
-            oracles.checked.insert(Invariant::from(guarantee));
+        for property in findings.checked {
+            oracles.checked.insert(property);
         }
         for exemption in findings.exemptions {
             oracles.exemptions.apply(exemption);
@@ -192,21 +191,15 @@ impl Recording {
 
     /// Returns the plan that replays the run.
     pub fn to_plan(&self) -> Plan {
-        let mut plan = Plan::clone(&self.plan);
-        plan.directives.retain(|directive| !matches!(directive.workload_step(), Some(WorkloadStep::Frontend(_))));
-        plan.directives.push(WorkloadStep::Frontend(FrontendPlan::clone(&self.frontend)).into());
-        plan.directives.extend(self.inputs.iter().map(|input| WorkloadStep::FrontendInput(input.clone()).into()));
-        plan
+        Plan {
+            frontend: Some(FrontendPlan::clone(&self.frontend)),
+            frontend_inputs: self.inputs.to_vec(),
+            ..Plan::clone(&self.plan)
+        }
     }
 }
 
 fn without_recording(plan: &Plan) -> Plan {
-    let directives = plan.directives.iter().filter_map(|directive| match directive.workload_step() {
-        Some(WorkloadStep::Frontend(frontend)) => {
-            Some(WorkloadStep::Frontend(FrontendPlan { end: None, ..frontend }).into())
-        }
-        Some(WorkloadStep::FrontendInput(_) | WorkloadStep::Application(_)) => None,
-        Some(_) | None => Some(directive.clone()),
-    });
-    Plan { directives: directives.collect(), ..plan.clone() }
+    let frontend = plan.frontend.clone().map(|frontend| FrontendPlan { end: None, ..frontend });
+    Plan { frontend, frontend_inputs: Vec::new(), application: Vec::new(), ..plan.clone() }
 }

@@ -3,15 +3,14 @@
 
 use crate::generate::realistic::deployment::Deployment;
 
-use crate::audit::has_undecided_history;
-use crate::bootstrap::bootstrap_config_of;
+use crate::bootstrap::bootstrap_config;
+use crate::layout::Layout;
 use crate::report::Report;
 use crate::run::{EVENTS_MAX, build_report, catch_panic};
 use crate::world::{Load, World};
 use bytes::Bytes;
 use quorate_core::cluster::ClusterState;
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 use std::collections::BTreeMap;
 
 /// The observations of one run.
@@ -51,7 +50,7 @@ pub fn measure(plan: &Plan, times: &[u64]) -> Result<Measurement, String> {
     let values = (0..plan.ops.len() as u32).map(|op| world.clients.values_read(op).to_vec()).collect();
     let findings = world.cx.oracles.findings.clone().unwrap_or_default();
     let report = build_report(plan, world);
-    if has_undecided_history(&report.audit) {
+    if report.audit.has_undecided_history() {
         return Err("a key has too many concurrent operations for the linearizability check".to_owned());
     }
     Ok(Measurement { report, values, loads, findings })
@@ -60,8 +59,8 @@ pub fn measure(plan: &Plan, times: &[u64]) -> Result<Measurement, String> {
 impl Deployment {
     /// Returns the cluster's initial state, which places the replicas.
     pub fn placement(&self) -> ClusterState {
-        let steps = PlanSteps { layout: Some(self.layout.clone()), ..PlanSteps::default() };
-        let bootstrap = bootstrap_config_of(0, &self.cluster, &steps);
+        let layout = Layout::new(&self.cluster, Some(self.layout.clone()));
+        let bootstrap = bootstrap_config(0, &self.cluster, &layout, &[]);
         ClusterState::bootstrapped(bootstrap.expect("renumbering keeps a configuration valid"))
     }
 }

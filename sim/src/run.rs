@@ -1,6 +1,5 @@
 //! Runs one plan and produces its report.
 
-use crate::audit::has_undecided_history;
 use crate::oracle::{Observation, Property, Violation};
 use crate::report::{Report, key_names};
 use crate::world::{Phase, World};
@@ -15,19 +14,14 @@ pub const EVENTS_MAX: u64 = 5_000_000;
 ///
 /// A panic in a node, the store or the simulator is reported as a violation like any other.
 pub fn run(plan: &Plan) -> Report {
-    run_until(plan, EVENTS_MAX)
-}
-
-/// Runs a plan for at most `events_max` events. A run that is cut short skips the end-of-run checks.
-pub fn run_until(plan: &Plan, events_max: u64) -> Report {
-    run_cancellable(plan, events_max, &|| false).expect("the run is never cancelled")
+    run_cancellable(plan, &|| false).expect("the run is never cancelled")
 }
 
 /// The number of events between checks for cancellation.
 const CANCEL_CHECK_INTERVAL: u64 = 8_192;
 
-/// Like `run_until`, but returns `None` if `is_cancelled` returns `true` before the run ends.
-pub(crate) fn run_cancellable(plan: &Plan, events_max: u64, is_cancelled: &dyn Fn() -> bool) -> Option<Report> {
+/// Like [`run`], but returns `None` if `is_cancelled` returns `true` before the run ends.
+pub(crate) fn run_cancellable(plan: &Plan, is_cancelled: &dyn Fn() -> bool) -> Option<Report> {
     let mut world = match catch_panic(plan.shape.seed, || World::new(plan)) {
         Ok(Ok(world)) => world,
         Ok(Err(message)) => {
@@ -39,14 +33,14 @@ pub(crate) fn run_cancellable(plan: &Plan, events_max: u64, is_cancelled: &dyn F
     let mut until = 0;
     let result = catch_panic(plan.shape.seed, || {
         // If a slice ends with fewer events than it was allowed, the event queue is empty.
-        while world.events == until && until < events_max && !world.is_over() && !is_cancelled() {
-            until = events_max.min(until + CANCEL_CHECK_INTERVAL);
+        while world.events == until && until < EVENTS_MAX && !world.is_over() && !is_cancelled() {
+            until = EVENTS_MAX.min(until + CANCEL_CHECK_INTERVAL);
             world.run(until);
         }
     });
     match result {
         Err(violation) => world.cx.violations.push(Violation { at: world.cx.now, ..*violation }),
-        Ok(()) if world.events == until && until < events_max && !world.is_over() => return None,
+        Ok(()) if world.events == until && until < EVENTS_MAX && !world.is_over() => return None,
         Ok(()) => {}
     }
     Some(build_report(plan, world))
@@ -102,7 +96,7 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
         if world.phase.is_healed() && world.cx.oracles.has_undetected_rollback() {
             // A lying disk can cost a quorum for good. The run ends as at its deadline, which a long one cannot reach.
             world.phase = Phase::Over { complete: false };
-            world.cx.observe(Observation::TimedOut { invariant: Property::Liveness.into(), reason: words });
+            world.cx.observe(Observation::TimedOut { property: Property::Liveness, reason: words });
         } else {
             let at = world.cx.now;
             world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
@@ -111,11 +105,11 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
     if let Err(violation) = catch_panic(plan.shape.seed, || world.run_final_checks()) {
         world.cx.violations.push(*violation);
     }
-    world.cx.audit.record_checked(world.cx.oracles.checked_invariants());
+    world.cx.audit.record_checked(world.cx.oracles.checked_properties());
     world.cx.audit.requests = world.cx.oracles.requests;
     world.cx.audit.record_exemptions(world.cx.oracles.exemptions.used);
     let has_diverged = world.cx.frontend.as_ref().is_some_and(|calls| !calls.matches_recording());
-    let is_undecided = !world.phase.is_over() || has_diverged || has_undecided_history(&world.cx.audit);
+    let is_undecided = !world.phase.is_over() || has_diverged || world.cx.audit.has_undecided_history();
     let (keys, history) = match world.cx.frontend.take() {
         Some(calls) => (calls.key_names(), calls.history),
         None => (key_names(&world.cx.keys), world.clients.history(&world.cx)),

@@ -12,7 +12,7 @@
 //! | environments | `environment` | the failure domains of a real cluster, and the delays of an experiment |
 //! | front ends | `frontend` | the recorded inputs and the connection faults of a run through the request path |
 //! | applications | `application` | the calls and the task faults of an application test |
-//! | plan steps | `step_encoding` | how a plan stores operator and workload steps among its directives |
+//! | plan steps | `steps` | the steps of a plan as a list, which files store and the shrinker removes from |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
 //! | node traces | `recording` | recording and replay, also of format 1; the steps of a trace from any build, as untyped JSON |
@@ -35,14 +35,17 @@ mod op;
 mod operator;
 mod plan;
 mod recording;
-mod step_encoding;
+mod steps;
 mod trace;
 mod trigger;
 pub mod words;
 mod workload;
 
+pub use application::{ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds, TaskFault, TaskFaultKind};
 pub use directive::{Act, Directive, MessageName};
+pub use environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
 pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
+pub use frontend::{ConnectionFault, ConnectionFaultKind, Connections, FrontendEnd, FrontendInput, FrontendPlan};
 pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
 pub use op::{Level, Op, OpKind, Retry, Ttl};
@@ -52,23 +55,15 @@ pub use plan::{
     Shape, Timeouts,
 };
 pub use recording::{Divergence, LoggedStep, NodeLog, NodeTrace, Step};
+pub use steps::PlanStep;
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 pub use trigger::{Transition, TriggerPlan, TriggeredFault};
-pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadStep};
+pub use workload::{KeyCondition, KeyStep, OutageKind, OutagePlan, RealisticPlan, ScanPlan, TransactionPlan};
 
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::application::{
-        ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds, TaskFault, TaskFaultKind,
-    };
-    pub use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
-    pub use crate::frontend::{
-        ConnectionFault, ConnectionFaultKind, Connections, FrontendEnd, FrontendInput, FrontendPlan,
-    };
     pub use crate::json::Json;
-    pub use crate::step_encoding::PlanSteps;
-    pub use crate::workload::{OutageKind, OutagePlan, RealisticPlan};
 }
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.

@@ -9,7 +9,6 @@ use futures::future::LocalBoxFuture;
 use quorate_server::internal::FrontendLimits;
 use quorate_sim::GenerateOptions;
 use quorate_sim::internal::{CLIENTS_START, Findings, Tolerance, add_application_faults};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Plan, PlanTrace};
 
 use crate::config::ClusterConfig;
@@ -93,11 +92,11 @@ impl<'a> Subject<'a> {
     pub(crate) fn replay(&mut self, file: &Path) -> Result<(), Failure> {
         let invalid = |problem: String| Failure::new(format!("QUORATE_REPLAY: {problem}"));
         let plan = PlanTrace::load(file).map_err(|error| invalid(error.to_string()))?.plan;
-        self.calls_max = CALLS_MAX_BASE + 2 * PlanSteps::decode(&plan.directives).frontend_inputs.len();
+        self.calls_max = CALLS_MAX_BASE + 2 * plan.frontend_inputs.len();
 
         let run = self.run_through_sleeps(&plan, Purpose::Show).map_err(invalid)?;
         if run.cause.is_some() {
-            return Err(Failure::of_run(&self.name, Some(plan.shape.seed), &run, result(&run).to_owned()));
+            return Err(Failure::of_run(&self.name, Some(plan.shape.seed), &run, result(&run)));
         }
         println!("OK  under the faults of {}; no other seed was run", file.display());
         Ok(())
@@ -130,7 +129,7 @@ impl<'a> Subject<'a> {
             run = shrink(run, |plan| self.run(plan, Purpose::Test).ok());
             self.show(&run);
         }
-        Failure::of_run(&self.name, seed, &run, result(&run).to_owned())
+        Failure::of_run(&self.name, seed, &run, result(&run))
     }
 
     /// Repeats a run for its output.
@@ -174,6 +173,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-fn result(run: &Run) -> &str {
-    run.report.first().map_or("passed", |violation| &violation.words)
+fn result(run: &Run) -> String {
+    run.report
+        .first()
+        .map_or("passed".to_owned(), |violation| format!("{}: {}", violation.property.name(), violation.words))
 }

@@ -56,6 +56,7 @@ use version2::Features;
 
 /// The kind of run to generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Scenario {
     /// Swarm testing over all features and faults.
     #[default]
@@ -89,11 +90,13 @@ pub enum Scenario {
     /// Like `Chains`, but one member's clock runs far slower than leases tolerate. Expected to fail unless leases are
     /// off.
     SlowClock,
+    /// The server's default settings on realistic hardware, where requests and repairs have deadlines.
+    Realistic,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Default,
         Self::UnsafeQuorum,
         Self::Quiet,
@@ -109,6 +112,7 @@ impl Scenario {
         Self::Elections,
         Self::Chains,
         Self::SlowClock,
+        Self::Realistic,
     ];
 
     /// Returns the name used on the command line and in traces.
@@ -129,6 +133,7 @@ impl Scenario {
             Self::Elections => "elections",
             Self::Chains => "chains",
             Self::SlowClock => "slow-clock",
+            Self::Realistic => "realistic",
         }
     }
 
@@ -154,6 +159,7 @@ impl Scenario {
             Self::SlowClock => {
                 "a clock far slower than leases tolerate; fails on purpose, passes with --set leases=off"
             }
+            Self::Realistic => "the server's default settings across regions; long faults with others inside them",
         }
     }
 
@@ -209,7 +215,7 @@ impl Scenario {
                 | K::Truncate
         );
         match self {
-            Self::Default | Self::Unlimited | Self::Siblings => true,
+            Self::Default | Self::Unlimited | Self::Siblings | Self::Realistic => true,
             Self::UnsafeQuorum => matches!(kind, K::Partition | K::Loss | K::SlowLink),
             Self::Quiet | Self::SlowClock => false,
             Self::Hints | Self::CutOff => network,
@@ -291,6 +297,9 @@ const INCIDENTS_ONE_IN: u64 = 6;
 
 /// Generates the plan for `seed`.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
+    if options.scenario == Scenario::Realistic {
+        return realistic::generate_realistic(seed, options);
+    }
     let is_realistic = realistic::has_theme(seed) || realistic::half_failed::is_half_failed(seed);
     if is_realistic && options.scenario == Scenario::Default && options.is_unrestricted() {
         return Plan { scenario: options.scenario.name().to_owned(), ..realistic::generate_realistic(seed, options) };
@@ -423,13 +432,7 @@ fn fill_shape(
     generated.shape.cluster.partitions = pacing::partitions(seed, options);
     features.delay_workload(&mut generated);
     let ops = workload::generate(options, &generated, &mut Stream::new(seed, Purpose::Ops, 0));
-    let mut plan = Plan {
-        scenario: options.scenario.name().to_owned(),
-        shape: generated.shape.clone(),
-        ops,
-        faults: Vec::new(),
-        directives: Vec::new(),
-    };
+    let mut plan = Plan { ops, ..Plan::new(options.scenario.name(), generated.shape.clone()) };
     features.choose_keys(&mut plan);
     let partitions = match options.scenario {
         Scenario::Hints => hints::choose_outages(&mut plan, &mut Stream::new(seed, Purpose::Hints, 1)),
@@ -526,7 +529,7 @@ mod tests {
     #[test]
     fn every_workload_feature_is_generated_often() {
         use quorate_core::cluster::placement::{SLOTS, slot};
-        use quorate_traces::{Op, OpKind, WorkloadStep};
+        use quorate_traces::{Op, OpKind};
         use std::collections::BTreeMap;
         let mut seeds_with: BTreeMap<&str, u32> = BTreeMap::new();
         for seed in 0..1_000 {
@@ -555,12 +558,12 @@ mod tests {
                 ("retries", plan.ops.iter().any(|op| op.retry.is_some())),
                 ("values with a TTL", plan.ops.iter().any(|op| op.what == OpKind::Put && op.lasts.is_some())),
                 ("concurrent writers", plan.ops.iter().any(|op| concurrent_writers(op) >= 3)),
-                ("scans", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_)))),
-                ("transactions", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Transaction(_)))),
-                ("slow reads", plan.workload_steps().any(|step| matches!(step, WorkloadStep::SlowReads(_)))),
-                ("read errors", plan.workload_steps().any(|step| matches!(step, WorkloadStep::ReadErrors { .. }))),
-                ("triggers", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Trigger(_)))),
-                ("tombstone GC", plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. }))),
+                ("scans", !plan.scans.is_empty()),
+                ("transactions", !plan.transactions.is_empty()),
+                ("slow reads", plan.slow_reads.is_some()),
+                ("read errors", plan.read_errors_per_million.is_some()),
+                ("triggers", !plan.triggers.is_empty()),
+                ("tombstone GC", plan.gc_delay.is_some()),
                 ("TTL changes", plan.ops.iter().any(|op| op.what == OpKind::Expire)),
             ] {
                 *seeds_with.entry(what).or_default() += u32::from(holds);

@@ -1,161 +1,89 @@
-//! Oracles: the properties that must hold under any faults, one file per property.
+//! Oracles: the properties that must hold under any faults, and the code that checks them.
 //!
 //! Oracles observe a run from outside and trust no node. They learn what is durable from the simulated disks, what is
 //! required from the plan, and what was answered from the clients. Cheap checks run after every event, on the state
 //! that it touched; the others run at the end. The first violation ends the run.
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
-//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties and guarantees, and
-//! checked.rs records which properties a run has tested. rollbacks.rs limits what a lying disk excuses.
+//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties, and
+//! checked.rs records which properties a run has tested.
 //!
-//! | file | property |
+//! | directory | what its oracles check |
 //! |---|---|
+//! | outcomes/ | what clients are told and what disks hold |
 //! | steps/ | the rules of hints, repair, expiry, Raft, moves and SWIM, at the step where each applies |
-//! | dots.rs | no two writes share a dot, and no dot has two contents |
-//! | clocks.rs | an HLC never goes back, even across restarts, and stays near the wall clock; only trusted wall clocks issue timestamps |
-//! | quorums.rs | a query phase reports every version whose store phase ended before it began |
-//! | ttl.rs | a value expires at its deadline, and not before |
-//! | read_modify_write.rs | a TTL change, and a put that keeps the TTL, act on the value that a read would see |
-//! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
-//! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
-//! | later_writes.rs | an `lww` write that begins after another was acknowledged wins, whatever the clocks |
-//! | former_replicas.rs | the one exception to that: replicas that were dropped while they were cut off |
-//! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
-//! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
 //! | service_level/ | with the default settings, requests succeed and repairs finish in time once conditions are stable |
-//! | request_time.rs | the bounds on round trips that those two share |
-//! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
-//! | request_ids.rs | a write never gets the result of another with the same ID, and an unissued ID is refused |
-//! | epochs.rs | no client sees a stale epoch |
-//! | chains.rs | every chain member holds the committed updates; only members serve local reads |
-//! | chain_log.rs | chain keys with TTLs or transactions are linearizable, and their values expire on time |
-//! | scans.rs | a scan lists each key that is present throughout exactly once, and none that was deleted before it |
-//! | load.rs | the bytes of writes in flight at a node are bounded |
-//! | hints.rs | hint storage is bounded |
-//! | repair_rate.rs | missed writes are sent no faster than the receiver allows |
-//! | traffic.rs | no message storm after healing, and little traffic from idle nodes |
-//! | detection.rs | crashed nodes are detected in time, and live nodes are not declared dead |
-//! | rebuild.rs | a new replica is in sync only once it holds what its sources held |
-//! | garbage.rs | a node accepts and keeps no data that belongs elsewhere or has expired |
-//! | purges.rs | a deleted value never returns once its tombstone is purged |
-//! | votes.rs | a voter grants no vote while a leader relies on its lease promise |
-//! | election.rs | a connected majority of voters elects a leader soon |
-//! | raft_safety.rs | cluster changes are totally ordered, and each term has at most one leader |
-//! | values.rs | every value read was written, failed writes are never visible, and a replica's version never decreases |
-//! | linearizable.rs | histories of linearizable keys are linearizable |
-//! | wal_loss.rs | the WAL reports no loss that did not happen, and no node is fenced without reason |
-//! | siblings.rs | a sibling disappears only when a write that saw it replaces it |
-//! | whole_states.rs | the result of a merge or a WAL replay equals its inputs |
-//! | acked_writes.rs | acknowledged writes survive and reach every replica, and replicas converge |
 
-mod acked_writes;
-mod availability;
-mod chain_log;
-mod chain_model;
 mod chain_routing;
-mod chains;
 mod checked;
-mod clocks;
-mod compared_chains;
-pub(crate) mod detection;
-mod dots;
-mod durable;
-pub(crate) mod election;
-mod epochs;
-mod former_replicas;
-mod garbage;
-mod hints;
-mod later_writes;
-mod linearizable;
-mod load;
-mod monotonic;
 mod observation;
 mod operations;
+pub(crate) mod outcomes;
 mod property;
-mod purges;
-mod quorums;
-mod raft_safety;
-mod read_modify_write;
-mod rebuild;
-mod regions;
-mod repair_rate;
-mod replies;
-mod request_ids;
-mod request_time;
-mod rollbacks;
 mod routing;
-mod scans;
 mod service_level;
-mod siblings;
 mod steps;
-mod traffic;
-mod ttl;
-mod values;
-mod votes;
-mod wal_loss;
-mod whole_states;
 
-pub use availability::RequestCounts;
-pub(crate) use chain_log::Sequenced;
-pub(crate) use chain_model::{ChainRequest, Head};
 pub(crate) use chain_routing::ChainEvent;
-pub(crate) use epochs::is_epoch_mismatch;
-pub(crate) use garbage::Leftover;
-pub(crate) use hints::HintBytes;
-pub(crate) use linearizable::{check_keys as check_linearizable, history_of};
 pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
-pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
-pub(crate) use property::{Invariant, PendingViolation, node_id_at};
-pub(crate) use scans::AnsweredPage;
+pub use outcomes::availability::RequestCounts;
+pub(crate) use outcomes::chain_log::Sequenced;
+pub(crate) use outcomes::chain_model::{ChainRequest, Head};
+pub(crate) use outcomes::epochs::is_epoch_mismatch;
+pub(crate) use outcomes::garbage::Leftover;
+pub(crate) use outcomes::hints::HintBytes;
+pub(crate) use outcomes::linearizable::{check_keys as check_linearizable, history_of};
+pub(crate) use outcomes::scans::AnsweredPage;
+pub(crate) use outcomes::traffic::MessageCounts;
+pub(crate) use property::{PendingViolation, node_id_at};
+pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use service_level::{
     LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, StatusView, has_documented_timing,
 };
 pub(crate) use steps::STRAGGLER_TIMEOUTS;
-pub(crate) use traffic::MessageCounts;
 
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use crate::layout::Layout;
 use crate::table::Table;
-use acked_writes::AckedWriteOracle;
-use availability::AvailabilityOracle;
-use chain_log::ChainLogOracle;
-use chains::ChainOracle;
-use clocks::ClockOracle;
-use detection::DetectionOracle;
-use dots::DotOracle;
-use durable::DurabilityOracle;
-use election::ElectionOracle;
-use later_writes::LaterWriteOracle;
-use linearizable::LinearizabilityOracle;
-use load::LoadOracle;
-use monotonic::MonotonicReadOracle;
-use property::{CheckResult, InvariantSet, fail_check};
-use purges::PurgeOracle;
+use outcomes::acked_writes::AckedWriteOracle;
+use outcomes::availability::AvailabilityOracle;
+use outcomes::chain_log::ChainLogOracle;
+use outcomes::chains::ChainOracle;
+use outcomes::clocks::ClockOracle;
+use outcomes::detection::DetectionOracle;
+use outcomes::dots::DotOracle;
+use outcomes::durable::DurabilityOracle;
+use outcomes::election::ElectionOracle;
+use outcomes::later_writes::LaterWriteOracle;
+use outcomes::linearizable::LinearizabilityOracle;
+use outcomes::load::LoadOracle;
+use outcomes::monotonic::MonotonicReadOracle;
+use outcomes::purges::PurgeOracle;
+use outcomes::quorums::QuorumIntersectionOracle;
+use outcomes::raft_safety::RaftSafetyOracle;
+use outcomes::rebuild::NewReplicaOracle;
+use outcomes::regions::RegionOracle;
+use outcomes::repair_rate::FlowControlOracle;
+use outcomes::replies::ResponseOracle;
+use outcomes::rollbacks::Rollbacks;
+use outcomes::scans::ScanOracle;
+use outcomes::siblings::SiblingOracle;
+use outcomes::traffic::TrafficOracle;
+use outcomes::ttl::TtlOracle;
+use outcomes::values::ValueOracle;
+use outcomes::votes::VoteDelayOracle;
+use outcomes::wal_loss::WalLossOracle;
+use property::{CheckResult, PropertySet, fail_check};
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::keyspace::{Need, Regional};
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{OpKind, Plan, Shape, Ttl};
-use quorums::QuorumIntersectionOracle;
-use raft_safety::RaftSafetyOracle;
-use rebuild::NewReplicaOracle;
-use regions::RegionOracle;
-use repair_rate::FlowControlOracle;
-use replies::ResponseOracle;
-use rollbacks::Rollbacks;
-use scans::ScanOracle;
 use serde::{Deserialize, Serialize};
 use service_level::ServiceLevelOracle;
-use siblings::SiblingOracle;
 use std::collections::BTreeMap;
 use steps::StepOracles;
-use traffic::TrafficOracle;
-use ttl::TtlOracle;
-use values::ValueOracle;
-use votes::VoteDelayOracle;
-use wal_loss::WalLossOracle;
 
 /// All oracles, and the per-operation state that they share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -169,7 +97,7 @@ pub(crate) struct Oracles {
     is_over: bool,
     /// If the plan allows overload, the first violation of each bound on performance, by name. They do not end the run.
     pub(crate) findings: Option<BTreeMap<String, String>>,
-    pub(crate) checked: InvariantSet,
+    pub(crate) checked: PropertySet,
     steps: StepOracles,
     ops: Table<OpState>,
     /// The replica history of each key whose replica set has changed.
@@ -183,7 +111,7 @@ pub(crate) struct Oracles {
     monotonic: MonotonicReadOracle,
     later_writes: LaterWriteOracle,
     regions: RegionOracle,
-    former_replicas: former_replicas::FormerReplicas,
+    former_replicas: outcomes::former_replicas::FormerReplicas,
     available: AvailabilityOracle,
     service_level: Option<ServiceLevelOracle>,
     load: LoadOracle,
@@ -270,7 +198,7 @@ struct ReplicaHistory {
 /// Collects violations, each with the key and operation it concerns.
 struct ViolationSink {
     found: Vec<PendingViolation>,
-    checked: InvariantSet,
+    checked: PropertySet,
 }
 
 impl ViolationSink {
@@ -283,20 +211,20 @@ impl ViolationSink {
 
 impl Oracles {
     /// Creates the oracles for a run of `plan` that uses these keys.
-    pub(crate) fn new(plan: &Plan, steps: &PlanSteps, keys: &Keys) -> Self {
+    pub(crate) fn new(plan: &Plan, keys: &Keys) -> Self {
         let has_chain_logs = keys.iter().any(|info| info.is_chained());
         let keys = keys.len();
         let Shape { cluster, timeouts: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
-            exemptions: Exemptions::without(&steps.strict),
+            exemptions: Exemptions::without(&plan.strict),
             requests: RequestCounts::default(),
-            has_operations: steps.frontend.is_none(),
+            has_operations: plan.frontend.is_none(),
             rollbacks: Rollbacks::default(),
             is_over: false,
-            findings: steps.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),
-            checked: InvariantSet::default(),
-            steps: StepOracles::new(nodes, steps.down_after()),
+            findings: plan.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),
+            checked: PropertySet::default(),
+            steps: StepOracles::new(nodes, plan.effective_down_after()),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
             highest_versions: BTreeMap::new(),
@@ -306,17 +234,17 @@ impl Oracles {
             durable: DurabilityOracle::new(nodes, keys),
             monotonic: MonotonicReadOracle::new(keys),
             later_writes: LaterWriteOracle::default(),
-            regions: RegionOracle::new(Layout::of(cluster, steps)),
-            available: AvailabilityOracle::new(plan, steps),
-            service_level: ServiceLevelOracle::new(plan, steps).filter(|_| steps.frontend.is_none()),
+            regions: RegionOracle::new(Layout::of(plan)),
+            available: AvailabilityOracle::new(plan),
+            service_level: ServiceLevelOracle::new(plan).filter(|_| plan.frontend.is_none()),
             load: LoadOracle::new(timeout.waiting_bytes_max),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
-            detection: DetectionOracle::new(plan, steps),
+            detection: DetectionOracle::new(plan),
             former_replicas: Default::default(),
             copies: NewReplicaOracle::new(timeout.election > 0),
             votes: VoteDelayOracle::new(timeout.election),
-            election: ElectionOracle::new(plan, steps),
+            election: ElectionOracle::new(plan),
             answers: ResponseOracle::new(nodes, ops, plan.shape.counters_from),
             values: ValueOracle::new(nodes, keys),
             wal_loss: WalLossOracle::new(bootstrap_nodes, nodes),
@@ -349,7 +277,7 @@ impl Oracles {
             return Vec::new();
         }
 
-        let mut violations = ViolationSink { found: Vec::new(), checked: InvariantSet::default() };
+        let mut violations = ViolationSink { found: Vec::new(), checked: PropertySet::default() };
         let disk_owner = observation.local_node();
         match observation {
             // These follow every input, and so bypass the general routing.
@@ -385,8 +313,8 @@ impl Oracles {
     fn on_violations(&mut self, found: &mut Vec<PendingViolation>, disk_owner: Option<usize>) {
         found.retain(|violation| !self.is_excused(violation, disk_owner));
         if let Some(findings) = &mut self.findings {
-            for finding in found.extract_if(.., |violation| violation.invariant.is_about_performance()) {
-                findings.entry(finding.invariant.name().to_owned()).or_insert(finding.message);
+            for finding in found.extract_if(.., |violation| violation.property.is_about_performance()) {
+                findings.entry(finding.property.name().to_owned()).or_insert(finding.message);
             }
         }
         self.is_over = !found.is_empty();
@@ -402,13 +330,11 @@ impl Oracles {
         !self.rollbacks.is_empty()
     }
 
-    /// Returns the properties and guarantees that the run has tested, and that no lying disk has waived.
-    pub(crate) fn checked_invariants(&self) -> impl Iterator<Item = Invariant> + '_ {
+    /// Returns the properties that the run has tested, and that no lying disk has waived.
+    pub(crate) fn checked_properties(&self) -> impl Iterator<Item = Property> + '_ {
         // No exemption covers the check of a forced recovery itself.
-        let is_waived = |it: &Invariant| {
-            it.property().leans_on_disks()
-                && self.has_undetected_rollback()
-                && *it != Invariant::from(Guarantee::RecoveryKeepsNewest)
+        let is_waived = |it: &Property| {
+            it.leans_on_disks() && self.has_undetected_rollback() && *it != Property::RecoveryKeepsNewest
         };
         self.checked.iter().filter(move |it| !is_waived(it))
     }
@@ -419,7 +345,7 @@ impl Oracles {
             && match (disk_owner, violation.key) {
                 (Some(node), _) => self.rollbacks.affects_node(node),
                 (None, Some(key)) => {
-                    let is_lost = violation.invariant.property() == Property::NoLostAck;
+                    let is_lost = violation.property.is_about_lost_writes();
                     self.rollbacks.affects_write(key, violation.other.or(violation.op.filter(|_| is_lost)))
                 }
                 (None, None) => self.has_undetected_rollback(),
@@ -646,10 +572,9 @@ impl Oracles {
 
 /// Returns whether a plan's faults are so simple that detection, election or availability has a deadline.
 pub(crate) fn has_timing_bounds(plan: &Plan) -> bool {
-    let steps = PlanSteps::decode(&plan.directives);
-    DetectionOracle::new(plan, &steps).has_deadline()
-        || ElectionOracle::new(plan, &steps).has_deadline()
-        || AvailabilityOracle::new(plan, &steps).has_deadline()
+    DetectionOracle::new(plan).has_deadline()
+        || ElectionOracle::new(plan).has_deadline()
+        || AvailabilityOracle::new(plan).has_deadline()
 }
 
 fn borrow_records(held: &[(usize, Option<Record>)]) -> Vec<(usize, Option<&Record>)> {

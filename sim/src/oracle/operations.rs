@@ -1,11 +1,11 @@
 //! Dispatches the steps of a client operation to the oracles: invocation, version assignment, response and completion.
 
-use super::availability::AvailabilityOracle;
-use super::dots::DotOracle;
-use super::monotonic::MonotonicReadOracle;
-use super::property::{CheckResult, Excusable, Guarantee, PendingViolation, Property, fail_check, node_id_at};
-use super::regions::RegionOracle;
-use super::ttl::TtlOracle;
+use super::outcomes::availability::AvailabilityOracle;
+use super::outcomes::dots::DotOracle;
+use super::outcomes::monotonic::MonotonicReadOracle;
+use super::outcomes::regions::RegionOracle;
+use super::outcomes::ttl::TtlOracle;
+use super::property::{CheckResult, Excusable, PendingViolation, Property, fail_check, node_id_at};
 use super::{OpState, Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::exemption::Exemption;
@@ -261,7 +261,7 @@ impl Oracles {
             return Ok(());
         }
         fail_check(
-            Guarantee::JointQuorum,
+            Property::JointQuorum,
             format!("a phase ended with the answers of {repliers:?}, which are no quorum in {config:?}"),
         )
     }

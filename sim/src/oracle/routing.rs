@@ -1,11 +1,12 @@
 //! Dispatches each [`Observation`] to the oracles that need it.
 
-use super::acked_writes::AckedWriteOracle;
-use super::availability::AvailabilityOracle;
-use super::election::ElectionOracle;
-use super::property::{Guarantee, PendingViolation, Property, fail_check, node_id_at};
-use super::wal_loss::WalLossOracle;
-use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety, whole_states};
+use super::outcomes::acked_writes::AckedWriteOracle;
+use super::outcomes::availability::AvailabilityOracle;
+use super::outcomes::election::ElectionOracle;
+use super::outcomes::wal_loss::WalLossOracle;
+use super::outcomes::{epochs, garbage, raft_safety, whole_states};
+use super::property::{PendingViolation, Property, fail_check, node_id_at};
+use super::{Observation, OpState, Oracles, ViolationSink};
 use crate::exemption::Exemption;
 use crate::history::Ending;
 use crate::keys::Keys;
@@ -421,7 +422,7 @@ impl Oracles {
                      remember a later state of it",
                     node_id_at(node)
                 );
-                violations.record(None, None, fail_check(Guarantee::RollbackDetection, message));
+                violations.record(None, None, fail_check(Property::RollbackDetection, message));
             }
             Observation::OpenFailed { node, reason: why } => {
                 violations.record(None, None, self.wal_loss.check_open_failure(node, &why))
@@ -492,14 +493,14 @@ impl Oracles {
                 self.service_level = None;
                 self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
-            Observation::OperationFailed { guarantee, reason } => {
+            Observation::OperationFailed { property, reason } => {
                 let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
-                violations.record(None, None, fail_check(guarantee, reason).map_err(unexcused));
+                violations.record(None, None, fail_check(property, reason).map_err(unexcused));
             }
             Observation::FrameMishandled { reason: why } => {
                 violations.record(None, None, fail_check(Property::SoundFrames, why))
             }
-            Observation::TimedOut { invariant, reason } => violations.record(None, None, fail_check(invariant, reason)),
+            Observation::TimedOut { property, reason } => violations.record(None, None, fail_check(property, reason)),
             Observation::Quiesced { span, ops, sent } => {
                 violations.record(None, None, self.traffic.check_convergence(span, ops, sent))
             }

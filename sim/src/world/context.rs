@@ -14,13 +14,12 @@ use crate::history::OpRecord;
 use crate::keys::Keys;
 use crate::layout::Layout;
 use crate::oracle::{
-    Invariant, Observation, Oracles, PendingViolation, Property, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
+    Observation, Oracles, PendingViolation, Property, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
 };
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::types::id::{CallId, Epoch, Incarnation, Key, NodeId};
-use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::assert_matches;
@@ -85,7 +84,7 @@ impl Context {
     /// The calls of scans are numbered from here, above those of operations.
     pub(crate) const FIRST_SCAN_CALL: u64 = 1 << 31;
 
-    pub(crate) fn new(plan: &Arc<Plan>, steps: &PlanSteps, keys: Keys) -> Self {
+    pub(crate) fn new(plan: &Arc<Plan>, keys: Keys) -> Self {
         let shape = &plan.shape;
         let nodes = shape.cluster.machines();
         let mut tie_rng = Stream::new(shape.seed, Purpose::TieBreaks, 0);
@@ -96,13 +95,13 @@ impl Context {
             now: 0,
             queue: Queue::default(),
             tie_breaker: TieBreaker { tie_seed, priorities, changes: 0 },
-            oracles: Oracles::new(plan, steps, &keys),
+            oracles: Oracles::new(plan, &keys),
             keys,
-            layout: Layout::of(&shape.cluster, steps),
+            layout: Layout::of(plan),
             violations: Vec::new(),
             audit: Audit::of(plan),
             in_progress: ActiveFaults::of(plan),
-            frontend: FrontendCalls::of(steps),
+            frontend: FrontendCalls::of(plan),
             outputs: Vec::new(),
             actions: None,
         }
@@ -139,7 +138,7 @@ impl Context {
         }
     }
 
-    /// See [`quorate_traces::internal::ExperimentPlan::allows_overload`].
+    /// See [`quorate_traces::ExperimentPlan::allows_overload`].
     pub(crate) fn allows_overload(&self) -> bool {
         self.oracles.findings.is_some()
     }
@@ -178,9 +177,9 @@ impl Context {
         }
     }
 
-    /// Records that a probe has checked a property or a guarantee.
-    pub(crate) fn mark_checked(&mut self, invariant: impl Into<Invariant>) {
-        self.observe(Observation::Checked(invariant.into()));
+    /// Records that a probe has checked a property.
+    pub(crate) fn mark_checked(&mut self, property: Property) {
+        self.observe(Observation::Checked(property));
     }
 
     /// Counts a fault or a check that is left out. Returns false if the plan has turned the exemption off.
@@ -199,11 +198,10 @@ impl Context {
     }
 
     fn record_violations(&mut self, found: Vec<PendingViolation>) {
-        for PendingViolation { invariant, message, key, op, other, .. } in found {
+        for PendingViolation { property, message, key, op, other, .. } in found {
             let key = key.map(|key| self.keys[key].name.clone());
             let ops = op.into_iter().chain(other).map(|op| self.oracles.number_of(op)).collect();
-            let words = invariant.describe(message);
-            self.violations.push(Violation { property: invariant.property(), key, words, at: self.now, ops });
+            self.violations.push(Violation { property, key, words: message, at: self.now, ops });
         }
     }
 

@@ -5,18 +5,17 @@
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use crate::oracle::{Guarantee, Invariant, Violation};
+use crate::oracle::{Property, Violation};
 use quorate_core::Input;
 use quorate_core::io::input::Request;
 use quorate_traces::Plan;
-use quorate_traces::internal::PlanSteps;
 
 /// Refuses a plan that mixes recorded inputs with a workload of the simulator's own.
-pub(super) fn check(plan: &Plan, steps: &PlanSteps) -> Result<(), String> {
+pub(super) fn check(plan: &Plan) -> Result<(), String> {
     let has_own_workload =
-        plan.ops.len() + steps.scans.len() + steps.triggers.len() + steps.operator.len() + steps.outages.len() > 0;
-    match &steps.frontend {
-        None if !steps.frontend_inputs.is_empty() => Err("frontend-input needs the step frontend".to_owned()),
+        plan.ops.len() + plan.scans.len() + plan.triggers.len() + plan.operator.len() + plan.outages.len() > 0;
+    match &plan.frontend {
+        None if !plan.frontend_inputs.is_empty() => Err("frontend-input needs the step frontend".to_owned()),
         Some(_) if has_own_workload => {
             Err("a plan with the step frontend cannot have operations, scans, triggers, outages or an operator"
                 .to_owned())
@@ -60,9 +59,8 @@ pub(super) fn on_end(cx: &mut Context) {
     let Some(calls) = cx.frontend.as_ref().filter(|calls| calls.matches_recording()) else { return };
     let Some((name, message)) = calls.plan.end.as_ref().and_then(|end| end.violation.as_ref()) else { return };
 
-    let known = Guarantee::ALL.iter().copied().find(|guarantee| guarantee.name() == name);
-    let invariant = Invariant::from(known.unwrap_or(Guarantee::ApplicationTest));
+    let property = Property::from_name(name).unwrap_or(Property::ApplicationTest);
     let note = if calls.responses.is_none() { " (as recorded: a replay runs only the nodes)" } else { "" };
-    let words = invariant.describe(format!("{message}{note}"));
-    cx.violations.push(Violation { property: invariant.property(), key: None, words, at: cx.now, ops: Vec::new() });
+    let words = format!("{message}{note}");
+    cx.violations.push(Violation { property, key: None, words, at: cx.now, ops: Vec::new() });
 }

@@ -190,7 +190,8 @@ fn check(file: PathBuf, console: &Console) -> TraceCheck {
     let report = run(&trace.plan);
     let property = report.first().map(|violation| violation.property.name());
     let expected = &trace.expect;
-    let same_property = expected.property.as_deref().is_none_or(|expected| property == Some(expected));
+    let is_violated = |name| report.first().is_some_and(|violation| violation.property.is_expected_as(name));
+    let same_property = expected.property.as_deref().is_none_or(is_violated);
     let problem = if report.verdict != expected.verdict || !same_property {
         let message = match report.first() {
             Some(violation) => violation.words.as_str(),
@@ -347,15 +348,12 @@ impl Show {
                 rows.push((record.at, record.fault.to_string()));
             }
         }
-        rows.extend(plan.operator_steps().iter().map(|step| (step.at, step.to_string())));
-        for step in plan.workload_steps() {
-            rows.extend(step.time(plan).map(|at| (at, step.to_string())));
-        }
+        rows.extend(plan.steps().iter().filter_map(|step| Some((step.time(plan)?, step.to_string()))));
         rows.sort_by_key(|(at, _)| *at);
         for (at, message) in rows {
             line(format!("{:>12.6}s  {message}", at as f64 / 1e6));
         }
-        for directive in plan.message_directives() {
+        for directive in &plan.directives {
             line(format!("{}  {:?}", directive.message, directive.act));
         }
         if let Some(end) = end {

@@ -10,11 +10,11 @@ use futures::future::try_join_all;
 use quorate_client::Error;
 use quorate_client::internal::ByteStream;
 use quorate_client::internal::connection::{Connection as Wire, Reply};
-use quorate_sim::internal::Guarantee::CommandService;
+use quorate_sim::Property::CommandService;
 use tokio::time::timeout_at;
 
 use super::context::{CheckResult, Context, Violation};
-use quorate_traces::internal::Seconds;
+use quorate_traces::Seconds;
 
 /// The wait for one reply in microseconds: of a client that gives up, and of any other once the cluster is stable.
 const IMPATIENT_WAIT: u64 = 700_000;

@@ -3,7 +3,7 @@
 //!
 //! A node that refuses everything is safe, so the safety oracles cannot see this. The bounds are those of the manual's
 //! page on consistency. They hold for the server's default settings, and so apply to plans with
-//! [`quorate_traces::WorkloadStep::Realistic`], until their faults heal. A fault of unknown effect is charged to the nodes
+//! [`quorate_traces::Plan::realistic`], until their faults heal. A fault of unknown effect is charged to the nodes
 //! that it touches, and the others owe what they would if those were dead.
 //!
 //! | file | contents |
@@ -42,7 +42,7 @@ pub(crate) use conditions::Machine;
 pub(crate) use costs::LARGE_BYTES_MIN;
 pub(crate) use status::StatusView;
 
-use super::property::{Guarantee, fail_check, node_id_at};
+use super::property::{Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use crate::layout::Layout;
@@ -59,8 +59,7 @@ use quorate_core::io::effect::Outcome;
 use quorate_core::io::message::{Body, ChainMessage, HintMessage, RepairMessage, ReplicaReply};
 use quorate_core::types::config::server_defaults;
 use quorate_core::types::keyspace::Need;
-use quorate_traces::internal::{MessageDelays, PlanSteps};
-use quorate_traces::{Level, OpKind, Plan, Scheduler, Shape};
+use quorate_traces::{Level, MessageDelays, OpKind, Plan, Scheduler, Shape};
 use refutations::Refutations;
 use requests::{Duty, Request};
 use serde::{Deserialize, Serialize};
@@ -172,19 +171,19 @@ impl Oracles {
             }
             ServiceEvent::Status(_) if oracle.conditions.had_charge => {}
             ServiceEvent::Status(view) => {
-                found.checked.insert(Guarantee::DiskReadiness);
-                found.checked.insert(Guarantee::TrueStatus);
+                found.checked.insert(Property::DiskReadiness);
+                found.checked.insert(Property::TrueStatus);
                 found.record(None, None, oracle.status_claims.check(at, &oracle.conditions, &view));
             }
             ServiceEvent::Configured { node, cluster } => {
-                found.checked.insert(Guarantee::StableLayout);
+                found.checked.insert(Property::StableLayout);
                 oracle.chain_links.on_applied(at, &oracle.conditions, node, cluster);
                 found.record(None, None, oracle.on_configured(at, cluster));
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
             ServiceEvent::AcceptsOldDisk { .. } if !oracle.conditions.is_exact() => {}
             ServiceEvent::AcceptsOldDisk { node, copy } => {
-                found.checked.insert(Guarantee::SavedPositions);
+                found.checked.insert(Property::SavedPositions);
                 found.record(None, None, oracle.positions.check_accepted(&oracle.conditions, node, copy));
             }
             ServiceEvent::Sent(sent) => oracle.on_sent(at, sent, found),
@@ -201,27 +200,27 @@ impl ServiceLevelOracle {
     }
 
     /// Returns `None` if the oracle does not apply to the plan.
-    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Option<Self> {
-        let (shape, settings) = (&plan.shape, steps.realistic?);
-        let is_predictable = steps.is_workload_only()
-            && (steps.slow_reads, steps.read_errors_per_million, steps.triggers.len()) == (None, None, 0)
-            && (steps.layout.is_none() || has_documented_timing(shape))
-            && steps.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
-            && steps.send_queue_bytes.is_none()
-            && steps.value_damage_per_million.is_none()
+    pub(super) fn new(plan: &Plan) -> Option<Self> {
+        let (shape, settings) = (&plan.shape, plan.realistic?);
+        let is_predictable = plan.is_workload_only()
+            && (plan.slow_reads, plan.read_errors_per_million, plan.triggers.len()) == (None, None, 0)
+            && (plan.layout.is_none() || has_documented_timing(shape))
+            && plan.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
+            && plan.send_queue_bytes.is_none()
+            && plan.value_damage_per_million.is_none()
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;
         let mut progress = Progress::default();
-        progress.down_after = steps.down_after();
+        progress.down_after = plan.effective_down_after();
         Some(Self {
             heal_at: shape.phases.heal_at,
-            has_gc: steps.gc_delay.is_some(),
+            has_gc: plan.gc_delay.is_some(),
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
             conditions: Conditions::new(
                 plan,
-                Layout::of(&shape.cluster, steps),
+                Layout::of(plan),
                 settings.region_bandwidth,
-                steps.chain_members_min.unwrap_or(1),
+                plan.chain_members_min.unwrap_or(1),
             )
             .filter(|_| is_predictable)?,
             clocks: ClockHistory::default(),
@@ -288,12 +287,12 @@ impl ServiceLevelOracle {
             Body::Chain(ChainMessage::Append { of, update })
                 if self.is_fault_free && !has_large_values && !self.has_gc && at >= FIRST_LAYOUT_TIME =>
             {
-                found.checked.insert(Guarantee::OneCopy);
+                found.checked.insert(Property::OneCopy);
                 found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
             }
             Body::Membership(message) => {
                 if refutations::is_full(message) {
-                    found.checked.insert(Guarantee::RefutationFirst);
+                    found.checked.insert(Property::RefutationFirst);
                 }
                 found.record(None, None, self.refutations.check(sent.from, message));
             }
@@ -307,18 +306,18 @@ impl ServiceLevelOracle {
             self.chain_links
                 .tested_by(sent.from, message)
                 .into_iter()
-                .for_each(|guarantee| found.checked.insert(guarantee));
+                .for_each(|property| found.checked.insert(property));
         }
         let region = conditions.region(sent.to);
         // These messages list keys, and hold no value however long they are.
         let has_large_value = sent.bytes >= LARGE_BYTES_MIN && !matches!(sent.body, Body::Gc(_) | Body::Repair(_));
         if has_large_value && self.is_fault_free && region != conditions.region(sent.from) {
-            found.checked.insert(Guarantee::OneCopy);
+            found.checked.insert(Property::OneCopy);
             found.record(None, None, self.costs.check_copy(region));
         }
         if !has_large_values {
             if region != conditions.region(sent.from) {
-                found.checked.insert(Guarantee::TransferPace);
+                found.checked.insert(Property::TransferPace);
             }
             found.record(None, None, self.transfers.check(at, conditions, sent, self.progress.bytes));
         }
@@ -330,12 +329,12 @@ impl ServiceLevelOracle {
             duty.is_some() && at > request.at.max(self.conditions.changed_at[request.via]) + 2 * timeout
         }) {
             let message = format!("{} has not answered a request after two timeouts", node_id_at(request.via));
-            found.record(request.key, request.op, fail_check(Guarantee::StableService, message));
+            found.record(request.key, request.op, fail_check(Property::StableService, message));
         }
         if let Some(latest) = &self.latest {
             found.record(None, None, self.progress.check(at, &self.conditions, latest, hints));
-            self.progress.awaited().for_each(|guarantee| found.checked.insert(guarantee));
-            found.checked.insert(Guarantee::CriticalDomains);
+            self.progress.awaited().for_each(|property| found.checked.insert(property));
+            found.checked.insert(Property::CriticalDomains);
             found.record(None, None, self.domain_claims.check(&self.conditions, latest));
             if self.conditions.is_exact() {
                 found.record(None, None, self.transfers.check_waiting_replicas(at, &self.conditions, hints));

@@ -5,13 +5,10 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use quorate_sim::Property;
-use quorate_sim::internal::{
-    ExemptionClass, Guarantee, RequestCounts, coverage_counts, exemption_counts, guarantee_counts,
-    has_undecided_history, pair_counts, request_counts,
-};
+use quorate_sim::internal::{ExemptionClass, RequestCounts};
 use quorate_sim::runner::Summary;
-use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
+use quorate_traces::{FaultKind, MemberPlan};
 use serde_json::{Value, json};
 
 use super::SweepArgs;
@@ -20,7 +17,6 @@ use crate::shared::console::{Console, Format, print_line};
 use crate::shared::escape::escape;
 use crate::shared::units::{self, format_duration, grouped};
 use crate::shared::version;
-use quorate_traces::internal::MemberPlan;
 
 /// The width of the summary. Only the verdict may be wider, because scripts read it as the last line.
 const COLUMNS: usize = 80;
@@ -87,12 +83,6 @@ fn count_violations(summary: &Summary) -> BTreeMap<&str, u64> {
         *counts.entry(signature.split(' ').next().unwrap_or_default()).or_default() += 1;
     }
     counts
-}
-
-/// Counts the seeds that first violated a guarantee. A report names it at the start of the description.
-fn count_violations_of(summary: &Summary, guarantee: Guarantee) -> u64 {
-    let names = summary.bad.iter().filter_map(|result| result.words.as_deref()?.split(':').next());
-    names.filter(|name| *name == guarantee.name()).count() as u64
 }
 
 /// Formats the summary as text. `verbose` lists every property, fault and coverage point.
@@ -167,18 +157,12 @@ fn properties(summary: &Summary) -> String {
         0 => String::new(),
         count => format!(", {count} never checked"),
     };
-    let describe = |(name, seeds): (&&str, &u64)| {
-        let own = Guarantee::ALL.iter().filter(|it| it.property().name() == *name);
-        let broken: Vec<&str> = own.filter(|it| count_violations_of(summary, **it) > 0).map(|it| it.name()).collect();
-        let guarantees = if broken.is_empty() { String::new() } else { format!(" ({})", broken.join(", ")) };
-        format!("{name} VIOLATED in {seeds}{guarantees}")
-    };
-    let violated: Vec<String> = violated.iter().map(describe).collect();
+    let violated: Vec<String> = violated.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
     [violated, vec![format!("{hold} properties hold{}{unchecked}", lying_disk_caveat(summary))]].concat().join(", ")
 }
 
 fn deadlines(summary: &Summary) -> String {
-    let RequestCounts { all, with_deadline } = request_counts(&summary.audit);
+    let RequestCounts { all, with_deadline } = summary.audit.request_counts();
     match (100 * with_deadline).checked_div(all) {
         Some(percent) => format!("{percent}% of {} requests had a deadline", grouped(all)),
         None => "no request had a deadline".to_owned(),
@@ -187,7 +171,9 @@ fn deadlines(summary: &Summary) -> String {
 
 /// Lists the weaknesses of the store, and the gaps of the model and of the checks, that some seed has met.
 fn excused_weaknesses(summary: &Summary) -> Option<String> {
-    let used: Vec<String> = exemption_counts(&summary.audit)
+    let used: Vec<String> = summary
+        .audit
+        .exemption_counts()
         .filter(|(it, runs)| *runs > 0 && !matches!(it.class(), ExemptionClass::Impossible | ExemptionClass::Stated))
         .map(|(exemption, runs)| format!("{} in {}", exemption.name(), units::seeds(runs)))
         .collect();
@@ -226,7 +212,7 @@ fn coverage(summary: &Summary) -> String {
     )
 }
 
-/// Returns one line per property, guarantee, exemption, kind of fault, coverage point, and pair of an activity and an event.
+/// Returns one line per property, exemption, kind of fault, coverage point, and pair of an activity and an event.
 fn details(summary: &Summary) -> Vec<String> {
     let violated = count_violations(summary);
     let result = |runs: u64, violations: u64| match (runs, violations) {
@@ -238,10 +224,7 @@ fn details(summary: &Summary) -> Vec<String> {
         let violations = violated.get(property.name()).copied().unwrap_or(0);
         format!("  property  {} {}", property.name(), result(summary.audit.runs_that_checked(*property), violations))
     });
-    let guarantees = guarantee_counts(&summary.audit).map(|(guarantee, runs)| {
-        format!("  guarantee {} {}", guarantee.name(), result(runs, count_violations_of(summary, guarantee)))
-    });
-    let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| {
+    let exemptions = summary.audit.exemption_counts().map(|(it, runs)| {
         format!("  exemption {} ({}) applied in {}", it.name(), it.class().name(), units::seeds(runs))
     });
     let planned = summary.audit.kinds().filter(|(_, count)| count.planned > 0);
@@ -257,11 +240,11 @@ fn details(summary: &Summary) -> Vec<String> {
             format!("  coverage  {:>9}  {point} ({})", grouped(*count), counted(situation_count as usize, "situation"))
         }
     });
-    let pairs = pair_counts(&summary.audit).map(|(activity, event, count)| {
+    let pairs = summary.audit.pair_counts().map(|(activity, event, count)| {
         let count = if count == 0 { "never".to_owned() } else { grouped(count) };
         format!("  pair      {count:>9}  {event} during {activity}")
     });
-    properties.chain(guarantees).chain(exemptions).chain(faults).chain(never).chain(points).chain(pairs).collect()
+    properties.chain(exemptions).chain(faults).chain(never).chain(points).chain(pairs).collect()
 }
 
 fn names(kinds: &[FaultKind]) -> String {
@@ -295,7 +278,7 @@ fn last_line(run: &SweepArgs, results: &SweepResults<'_>) -> String {
         0 => format!("OK  {seeds}, 0 violations{interrupted}"),
         unknown => {
             let first = summary.bad[0].seed;
-            let cause = if has_undecided_history(&summary.audit) { "; a search has used up its budget" } else { "" };
+            let cause = if summary.audit.has_undecided_history() { "; a search has used up its budget" } else { "" };
             format!(
                 "UNKNOWN  0 violations in {seeds}, {unknown} without a verdict, first {first:#x}{cause}{interrupted}"
             )
@@ -321,10 +304,8 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         .collect();
     let checked: BTreeMap<&str, u64> =
         Property::ALL.iter().map(|property| (property.name(), summary.audit.runs_that_checked(*property))).collect();
-    let guarantees: BTreeMap<&str, u64> =
-        guarantee_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
     let exemptions: BTreeMap<&str, u64> =
-        exemption_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
+        summary.audit.exemption_counts().map(|(it, runs)| (it.name(), runs)).collect();
     let verdict = last_line(run, results);
     json!({
         "t": "summary", "schema": "quorate.sim/1",
@@ -336,12 +317,12 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "digest": format!("q:{:016x}", summary.digest), "run_twice": results.verified,
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered, "checked": checked,
-        "guarantees": guarantees,
-        "exemptions": exemptions, "requests": request_counts(&summary.audit),
+        "guarantees": checked,
+        "exemptions": exemptions, "requests": summary.audit.request_counts(),
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
-        "coverage_seeds": coverage_counts(&summary.audit).collect::<BTreeMap<_, _>>(),
+        "coverage_seeds": summary.audit.coverage_counts().collect::<BTreeMap<_, _>>(),
         "situations": summary.audit.situations(),
-        "pairs": pair_counts(&summary.audit).collect::<Vec<_>>(),
+        "pairs": summary.audit.pair_counts().collect::<Vec<_>>(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,
     })
 }
