@@ -153,7 +153,7 @@ pub(crate) fn keyspace_of<'a>(keyspaces: &'a [KeyspacePlan], key: &Blob) -> Opti
 }
 
 /// Returns the operations whose effect is not that of a read, a write or a compare-and-set.
-pub(crate) fn ttl_and_transaction_ops<'a>(plan: &'a Plan) -> Vec<&'a Op> {
+pub(crate) fn ttl_and_transaction_ops(plan: &Plan) -> Vec<&Op> {
     let transactions: BTreeSet<u32> = plan.transactions.iter().map(|transaction| transaction.of).collect();
     let is_special = |op: &&Op| op.lasts.is_some() || op.what == OpKind::Expire || transactions.contains(&op.op);
     plan.ops.iter().filter(is_special).collect()

@@ -259,21 +259,21 @@ impl PlanTrace {
         let saved = lines(text).flatten().find_map(|mut line| line.fields.remove(CHECKSUM_FIELD));
         // The checksum covers the steps in the order of the file, which a plan does not keep.
         let steps = || lines(text).flatten().filter_map(|line| parse_step(&line)?.ok()).collect::<Vec<_>>();
-        saved.is_some_and(|saved| saved != self.plan_checksum(&steps()))
+        // An earlier release has written the inputs of a front end in another form, which only the file still has.
+        let starts = ["step", CHECKSUM_FIELD, "end"].map(|field| format!("{{\"{field}\":"));
+        let is_of_plan = |line: &&str| !starts.iter().any(|start| line.starts_with(start));
+        let as_written = || checksum(text.lines().skip(1).filter(is_of_plan));
+        saved.is_some_and(|saved| saved != as_written() && saved != self.plan_checksum(&steps()))
     }
 
-    /// Returns the FNV-1a hash of the plan's lines in canonical form, so that formatting does not affect it.
+    /// Returns the checksum of the plan's lines in canonical form, so that formatting does not affect it.
     fn plan_checksum(&self, steps: &[PlanStep]) -> String {
         let mut text = String::new();
         push_line(&mut text, &Cfg { cfg: self.plan.shape.clone() });
         self.plan.ops.iter().for_each(|op| push_line(&mut text, op));
         self.plan.faults.iter().for_each(|fault| push_line(&mut text, fault));
         steps.iter().for_each(|step| push_line(&mut text, step));
-
-        let bytes = text.lines().flat_map(str::bytes);
-        let hash =
-            bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-        format!("{hash:016x}")
+        checksum(text.lines())
     }
 
     /// Saves the trace to a file, creating its directory if needed.
@@ -299,6 +299,12 @@ impl PlanTrace {
         }
         text
     }
+}
+
+/// Returns the FNV-1a hash of these lines.
+fn checksum<'a>(lines: impl Iterator<Item = &'a str>) -> String {
+    let fold = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    format!("{:016x}", lines.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fold))
 }
 
 /// Parses a line, if it is that of a step.

@@ -65,7 +65,7 @@ fn run_operator_round(cluster: &mut TestCluster) -> bool {
         [2, 3].into_iter().filter(|&id| node(cluster, id).standing() != IdentityStatus::Member).collect();
     non_members.iter().for_each(|&id| admit(cluster, id));
     if let Some(change) = state(cluster).plan_data_loss(|_| true) {
-        cluster.propose(1, &change.into());
+        cluster.propose(1, &change);
     }
     non_members.is_empty() && [1, 2, 3].into_iter().all(|id| node(cluster, id).rebuilding_partitions() == 0)
 }
@@ -295,7 +295,7 @@ fn shrink_to_three(cluster: &mut TestCluster, size: u32) -> Vec<(String, bool)> 
     for _ in 0..12 {
         cluster.run_for(Duration::from_secs(5));
         if let Some(change) = state(cluster).plan_data_loss(|node| node.0 <= 3) {
-            cluster.propose(1, &change.into());
+            cluster.propose(1, &change);
         }
     }
     expected

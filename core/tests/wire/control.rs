@@ -65,7 +65,7 @@ fn change() -> impl Strategy<Value = Change> {
         vec(partition, 0..5).prop_map(Change::Partitions),
         voters().prop_map(Change::Voters),
         (node(), any::<bool>()).prop_map(|(node, is_lost)| Change::Leave { node, is_lost }),
-        (node(), epoch()).prop_map(|(node, admitted)| Change::Alone(Voter { node, admitted: admitted })),
+        (node(), epoch()).prop_map(|(node, admitted)| Change::Alone(Voter { node, admitted })),
     ]
 }
 fn entries() -> impl Strategy<Value = Vec<Entry>> {

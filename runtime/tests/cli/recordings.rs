@@ -204,7 +204,8 @@ fn released_application_traces_replay_to_their_verdict_or_to_none() {
         assert!(shown.contains(fault), "{name}: {shown}");
 
         // The verdict is unknown if the nodes now give other responses than the application has seen.
-        let (replayed, _) = release.run(&format!("replay {name}"), &[1, 3]);
+        let (replayed, warnings) = release.run(&format!("replay {name}"), &[1, 3]);
+        assert!(!warnings.contains("was changed after"), "{name}: {warnings}");
         assert!(replayed.contains("left == right") || replayed.contains("unknown"), "{name}: {replayed}");
     }
 }

@@ -391,6 +391,25 @@ impl Property {
         )
     }
 
+    /// Returns whether its checks of a node's steps compare only what that process has received and sent, so that no other
+    /// node's disk excuses them.
+    pub(crate) fn is_about_one_process(self) -> bool {
+        matches!(
+            self,
+            Self::Available
+                | Self::JustifiedRefusal
+                | Self::JustifiedFailure
+                | Self::TimestampRenewal
+                | Self::DelegateChoice
+                | Self::DiskReadiness
+                | Self::DetectionBound
+                | Self::NoFlapping
+                | Self::JustifiedExclusion
+                | Self::MoveRestraint
+                | Self::VoterRestraint
+        )
+    }
+
     /// Returns whether it protects acknowledged writes. The operation of a violation is then the write that was lost.
     pub(crate) fn is_about_lost_writes(self) -> bool {
         matches!(

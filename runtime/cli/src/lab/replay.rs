@@ -47,7 +47,7 @@ pub(crate) struct Replay {
     #[arg(long = "break", value_name = "EXPR")]
     stop: Vec<String>,
     /// Read debugger commands from stdin: step, back, until, break, go, show, save, quit
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["save_snapshot", "output"])]
     interactive: bool,
     /// Save a snapshot where the run stops; `quorate replay FILE` continues from it
     #[arg(long, value_name = "FILE.snap")]
@@ -61,6 +61,10 @@ pub(crate) struct Replay {
 
 impl Replay {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        if self.interactive {
+            console.require_text("--interactive")?;
+        }
+
         let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
         let inputs = inputs.reads(self.selection.config_file());
         let files = inputs.clone().writes("--output", &self.file.output).writes("--history", &self.history);

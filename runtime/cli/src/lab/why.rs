@@ -182,6 +182,10 @@ pub(super) struct Diff {
 
 impl Diff {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
+        if self.apart {
+            console.require_text("--apart")?;
+        }
+
         Files::default()
             .reads(self.left.file())
             .reads(self.right.file())

@@ -88,6 +88,14 @@ impl Console {
         }
     }
 
+    /// Refuses another `--format` beside `flag`. Clap checks no conflict with a global flag that precedes the command.
+    pub(crate) fn require_text(&self, flag: &str) -> Result<(), Failure> {
+        match self.format {
+            Format::Text => Ok(()),
+            Format::Json | Format::Jsonl => Err(Failure::usage(format!("{flag} prints only text; remove --format"))),
+        }
+    }
+
     /// Prints an informational note to stderr, unless `--quiet` is set.
     pub(crate) fn note(&self, line: impl Display) {
         if !self.quiet {

@@ -3,7 +3,7 @@
 
 use super::Status;
 use super::document::LogEntry;
-use crate::observe::epoch_history::{EpochChange, HistoryEntry, PartitionSteps};
+use crate::observe::epoch_history::{EpochChange, PartitionSteps};
 use crate::observe::log_tail::{LogLine, log_tail};
 use serde_json::{Value, json};
 
@@ -26,18 +26,18 @@ pub(super) fn log_line(LogLine { time, level, event, text }: &LogLine) -> LogEnt
 }
 
 pub(super) fn epochs(status: &Status) -> Value {
-    let changes: Vec<Value> = status.metrics.epochs.entries().iter().map(change).collect();
+    let changes: Vec<Value> = status.metrics.epochs.changes().iter().map(change).collect();
     let cluster = status.cluster();
     json!({ "schema": "quorate.epochs/1", "epoch": cluster.epoch(), "seen_by": cluster.own_name(), "changes": changes })
 }
 
-fn change(entry: &HistoryEntry) -> Value {
-    let EpochChange { time, after, epoch, term, members, voters, steps } = &entry.change;
+fn change(change: &EpochChange) -> Value {
+    let EpochChange { time, after, epoch, term, members, voters, amendments, steps } = change;
     let PartitionSteps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } = steps;
     let members = members.iter().map(|(name, member_change)| json!({ "name": name, "change": member_change.label() }));
     json!({
-        "epoch": epoch, "after": after, "time": time, "summary": entry.to_string(), "term": term,
-        "members": members.collect::<Vec<_>>(), "voters": voters, "amendments": entry.amendments,
+        "epoch": epoch, "after": after, "time": time, "summary": change.to_string(), "term": term,
+        "members": members.collect::<Vec<_>>(), "voters": voters, "amendments": amendments,
         "moves": { "begun": moves_begun, "done": moves_done, "aborted": moves_aborted },
         "copies": { "out": copies_out, "joining": copies_joining, "counted": copies_counted },
     })

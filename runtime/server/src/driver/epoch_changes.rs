@@ -8,7 +8,7 @@ use quorate_core::types::id::NodeId;
 use tracing::info;
 
 use super::amendments;
-use crate::observe::epoch_history::{EpochChange, HistoryEntry, MemberChange, PartitionSteps, is_moving};
+use crate::observe::epoch_history::{EpochChange, MemberChange, PartitionSteps, is_moving};
 use crate::observe::log_tail::timestamp;
 use crate::observe::metrics::{Metrics, PeerChange};
 use crate::view::{Cluster, MemberView};
@@ -42,28 +42,28 @@ impl ChangeReporter {
             let admitted = state.member_row(node).and_then(|row| MemberView::from_address(node, &row.address));
             admitted.map_or_else(|| cluster.view().name_of(node), |member| member.name)
         };
-        let change = EpochChange::between(&before, last, timestamp(), name);
-        let entry = HistoryEntry { change, amendments: amendments::describe(&before, last, name) };
+        let amendments = amendments::describe(&before, last, name);
+        let change = EpochChange { amendments, ..EpochChange::between(&before, last, timestamp(), name) };
         // Tombstone GC starts epochs all day, which would push everything else out of the history and the log.
-        if !entry.is_notable() && entry.change.term.is_none() && is_gc_fence(&before, last) {
-            self.unlogged = self.unlogged.take().map(|unlogged| unlogged.followed_by(entry.change));
+        if !change.is_notable() && change.term.is_none() && is_gc_fence(&before, last) {
+            self.unlogged = self.unlogged.take().map(|unlogged| unlogged.followed_by(change));
             return;
         }
-        metrics.epochs.push_entry(entry.clone());
-        if entry.is_notable() {
+        metrics.epochs.push(change.clone());
+        if change.is_notable() {
             self.flush_log(metrics);
-            return log(&entry, metrics);
+            return log(&change, metrics);
         }
         self.unlogged = Some(match self.unlogged.take() {
-            Some(unlogged) => unlogged.followed_by(entry.change),
-            None => entry.change,
+            Some(unlogged) => unlogged.followed_by(change),
+            None => change,
         });
     }
 
     /// Logs the aggregated changes.
     pub(super) fn flush_log(&mut self, metrics: &Metrics) {
         if let Some(unlogged) = self.unlogged.take() {
-            log(&HistoryEntry { change: unlogged, amendments: Vec::new() }, metrics);
+            log(&unlogged, metrics);
         }
     }
 }
@@ -80,12 +80,11 @@ fn is_gc_fence(before: &ClusterState, after: &ClusterState) -> bool {
         })
 }
 
-fn log(entry: &HistoryEntry, metrics: &Metrics) {
-    let change = &entry.change;
+fn log(change: &EpochChange, metrics: &Metrics) {
     let EpochChange { epoch, members, steps: PartitionSteps { moves_begun, moves_done, .. }, .. } = change;
     match change.epoch - change.after {
-        1 => info!(ev = "epoch.change", epoch, "{entry}"),
-        changes => info!(ev = "epoch.change", epoch, changes, "{entry}"),
+        1 => info!(ev = "epoch.change", epoch, "{change}"),
+        changes => info!(ev = "epoch.change", epoch, changes, "{change}"),
     }
     for (name, _) in members.iter().filter(|(_, member_change)| *member_change == MemberChange::Left) {
         metrics.peer_changes(PeerChange::Left).inc();

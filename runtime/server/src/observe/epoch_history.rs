@@ -21,15 +21,7 @@ pub(crate) const CHANGES_MAX: usize = 256;
 
 /// The most recent configuration changes, oldest first.
 #[derive(Debug, Default)]
-pub struct EpochHistory(Mutex<VecDeque<HistoryEntry>>);
-
-/// A configuration change, with the effects for which [`EpochChange`] has no field.
-#[derive(Clone, Debug)]
-pub(crate) struct HistoryEntry {
-    pub(crate) change: EpochChange,
-    /// A description of each changed setting: the cluster version, an address, a weight or a keyspace.
-    pub(crate) amendments: Vec<String>,
-}
+pub struct EpochHistory(Mutex<VecDeque<EpochChange>>);
 
 /// The effect of one configuration change, or of several consecutive ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +38,8 @@ pub struct EpochChange {
     pub members: Vec<(String, MemberChange)>,
     /// The new voter set, if it changed.
     pub voters: Option<Vec<String>>,
+    /// A description of each changed setting: the cluster version, an address, a weight or a keyspace.
+    pub amendments: Vec<String>,
     /// The partition changes.
     pub steps: PartitionSteps,
 }
@@ -85,43 +79,22 @@ pub struct PartitionSteps {
 impl EpochHistory {
     /// Records a change, evicting an older one if the history is full.
     pub fn push(&self, change: EpochChange) {
-        self.push_entry(HistoryEntry { change, amendments: Vec::new() });
-    }
-
-    pub(crate) fn push_entry(&self, entry: HistoryEntry) {
         let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        changes.push_back(entry);
+        changes.push_back(change);
         if changes.len() > CHANGES_MAX {
-            let at = eviction_index(&changes, HistoryEntry::is_notable);
+            let at = eviction_index(&changes, EpochChange::is_notable);
             changes.remove(at);
         }
     }
 
     /// Returns the recorded changes, oldest first.
     pub fn changes(&self) -> Vec<EpochChange> {
-        self.entries().into_iter().map(|entry| entry.change).collect()
-    }
-
-    pub(crate) fn entries(&self) -> Vec<HistoryEntry> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
 
-impl HistoryEntry {
-    /// Returns whether the change is more than partition steps or a new term.
-    pub(crate) fn is_notable(&self) -> bool {
-        self.change.concerns_members() || !self.amendments.is_empty()
-    }
-}
-
-impl fmt::Display for HistoryEntry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.change.describe(&self.amendments, f)
-    }
-}
-
 impl EpochChange {
-    /// Computes the difference between a cluster state and a later one.
+    /// Computes the difference between a cluster state and a later one, except for its amendments.
     pub fn between(before: &ClusterState, after: &ClusterState, time: String, name: impl Fn(NodeId) -> String) -> Self {
         assert!(before.epoch() < after.epoch());
         let nodes: BTreeSet<NodeId> = before.members().chain(after.members()).map(|member| member.id).collect();
@@ -140,13 +113,14 @@ impl EpochChange {
             term: (term != before.last_applied().term).then_some(term.0),
             members: members.collect(),
             voters: (after.voters() != before.voters()).then(voters),
+            amendments: Vec::new(),
             steps: steps.fold(PartitionSteps::default(), PartitionSteps::plus),
         }
     }
 
-    /// Returns whether the change affects the membership or the voter set.
-    pub(crate) fn concerns_members(&self) -> bool {
-        !self.members.is_empty() || self.voters.is_some()
+    /// Returns whether the change is more than partition steps or a new term.
+    pub(crate) fn is_notable(&self) -> bool {
+        !self.members.is_empty() || self.voters.is_some() || !self.amendments.is_empty()
     }
 
     /// Merges this change with the one that directly follows it.
@@ -157,12 +131,15 @@ impl EpochChange {
             term: next.term.or(self.term),
             members: [self.members, next.members].concat(),
             voters: next.voters.or(self.voters),
+            amendments: [self.amendments, next.amendments].concat(),
             steps: self.steps.plus(next.steps),
             ..next
         }
     }
+}
 
-    fn describe(&self, amendments: &[String], f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl fmt::Display for EpochChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PartitionSteps { moves_begun, moves_done, moves_aborted, copies_out, copies_joining, copies_counted } =
             self.steps;
         let (partitions, copies) = (["partition", "partitions"], ["replica", "replicas"]);
@@ -181,14 +158,8 @@ impl EpochChange {
         let voters = self.voters.iter().map(|voters| format!("the voters are {}", voters.join(", ")));
         let term = self.term.iter().map(|term| format!("a new leader started term {term}"));
         let parts: Vec<String> =
-            term.chain(members).chain(voters).chain(amendments.iter().cloned()).chain(steps).collect();
+            term.chain(members).chain(voters).chain(self.amendments.iter().cloned()).chain(steps).collect();
         if parts.is_empty() { f.write_str("nothing changed") } else { f.write_str(&parts.join("; ")) }
-    }
-}
-
-impl fmt::Display for EpochChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.describe(&[], f)
     }
 }
 

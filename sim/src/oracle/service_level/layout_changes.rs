@@ -3,7 +3,7 @@
 use super::ServiceLevelOracle;
 use super::conditions::{Conditions, LOG_SETTLE_TIME, REGIONAL_VERSION, index, members};
 use crate::oracle::property::{CheckResult, Property, fail_check};
-use quorate_core::cluster::{ClusterState};
+use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{NodeId, PartitionRef};
 
 impl ServiceLevelOracle {

@@ -415,23 +415,17 @@ impl<'a> Check<'a> {
         holds: bool,
         problem: impl FnOnce() -> String,
     ) {
-        let property = property;
-        let property = property;
         let mut violations = self.violations.borrow_mut();
         violations.checked.insert(property);
         if !holds {
             let result = fail_check(property, format!("{} {}", self.id, problem()));
-            // The rules of SWIM and of refusals compare only what one process has received and sent.
-            let relies_on_disks =
-                !matches!(property, Property::Available | Property::DetectionBound | Property::NoFlapping)
-                    || self.view.is_disk_damaged;
+            let relies_on_disks = !property.is_about_one_process() || self.view.is_disk_damaged;
             violations.record(key, None, result.map_err(|found| PendingViolation { relies_on_disks, ..found }));
         }
     }
 
     /// Like [`Self::require`], for a rule that no loss of data excuses.
     fn require_always(&self, property: Property, holds: bool, problem: impl FnOnce() -> String) {
-        let property = property;
         self.violations.borrow_mut().checked.insert(property);
         if !holds {
             let result = fail_check(property, format!("{} {}", self.id, problem()));
