@@ -36,9 +36,11 @@ pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item 
     assert!(encoded == golden, "this build encodes\n{encoded}but the release encoded\n{golden}");
 }
 
-/// Returns the frame of a message, and asserts that it decodes to the same message.
+/// Returns the frame of a message, and asserts that it decodes to the same message. So must its JSON, which node
+/// recordings hold.
 pub(crate) fn frame(body: Body) -> Bytes {
     let message = message(body);
+    assert_eq!(serde_json::from_str::<Message>(&serde_json::to_string(&message).unwrap()).unwrap(), message);
     let frame = wire::encode(CLUSTER, 0, &message).into_bytes();
     assert_eq!(wire::decode_whole(CLUSTER, frame.clone()), Ok(message));
     frame

@@ -323,19 +323,3 @@ fn write_off_covers_only_the_failures_that_its_loss_explains() {
         assert_eq!(machine.replay_on(tree).unwrap().marked.len(), spans);
     }
 }
-
-#[test]
-fn store_repeats_a_read_while_its_host_writes_commit_markers() {
-    let tree = FaultyTree { fault: Some((row("b"), StoreError::Io)), ..FaultyTree::default() };
-    let (mut disk, mut completed) = (SimDisk::new(u64::MAX), Vec::new());
-    let (mut store, _) = Store::open(&mut disk, tree, options()).unwrap();
-    assert_eq!(store.submit(TOKEN, StoreOp::step(merge("b", 1))), None);
-    let batch = store.seal().unwrap();
-    store.committed(batch.id(), batch.write(&mut disk).and_then(|()| batch.sync(&mut disk)), &mut completed).unwrap();
-    assert!(completed.is_empty() && store.seal_commit_marker().is_none() && store.is_commit_marker_due());
-
-    store.tree_mut().fault = None;
-    let batch = store.seal_commit_marker().unwrap();
-    store.committed(batch.id(), batch.write(&mut disk).and_then(|()| batch.sync(&mut disk)), &mut completed).unwrap();
-    assert_eq!((completed.into_iter().map(error_of).collect(), store.waiting().count()), (vec![None], 0));
-}

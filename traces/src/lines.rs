@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::path::PathBuf;
 
-/// Maximum length of a line in a trace.
+/// Maximum length of a line in a plan trace. A step of a node trace may hold several values of the largest size.
 pub(crate) const LINE_BYTES_MAX: usize = 4 << 20;
 /// Maximum size of a trace file.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -134,12 +134,17 @@ pub(crate) fn format_parse_error(error: &serde_json::Error) -> String {
     }
 }
 
-/// Parses the non-empty lines of `text`.
+/// Parses the non-empty lines of a plan trace.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineError>> {
-    text.lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(|(at, text)| {
+    lines_up_to(text, LINE_BYTES_MAX)
+}
+
+/// Parses the non-empty lines of `text`, each of at most `bytes_max`.
+pub(crate) fn lines_up_to(text: &str, bytes_max: usize) -> impl Iterator<Item = Result<Line<'_>, LineError>> {
+    text.lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(move |(at, text)| {
         let number = at + 1;
-        if text.len() > LINE_BYTES_MAX {
-            return Err(LineError { line: number, problem: format!("longer than {LINE_BYTES_MAX} bytes") });
+        if text.len() > bytes_max {
+            return Err(LineError { line: number, problem: format!("longer than {bytes_max} bytes") });
         }
         match serde_json::from_str(text) {
             Ok(Value::Object(mut fields)) => {

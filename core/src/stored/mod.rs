@@ -23,15 +23,13 @@ mod attempt;
 pub(crate) mod chain;
 mod change;
 pub(crate) mod cluster_row;
-#[cfg(test)]
-mod later_version_tests;
 mod level;
 mod mirror;
 mod step;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod update;
-#[cfg(test)]
-mod version2_tests;
 
 pub use attempt::open_scan_query;
 pub use chain::open_chain_message;

@@ -28,13 +28,10 @@ pub(crate) fn take_if_present<T: DeserializeOwned + Default>(bytes: &[u8]) -> Op
 
 /// Reads a part that an earlier release did not have. It is the default if no bytes remain; any other error is an error.
 ///
-/// Serde cannot ask for the end of the input. The part is therefore saved as a tuple of one, which costs no byte, and
+/// Serde cannot ask for the end of the input. The part is therefore read as a tuple of one, which costs no byte, and
 /// whose length postcard reports as unknown exactly if the input is empty.
 pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
-    struct Part<T> {
-        is_binary: bool,
-        part: PhantomData<T>,
-    }
+    struct Part<T>(PhantomData<T>);
 
     impl<'de, T: Deserialize<'de> + Default> Visitor<'de> for Part<T> {
         type Value = T;
@@ -44,15 +41,15 @@ pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Defaul
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut tuple: A) -> Result<T, A::Error> {
-            if self.is_binary && tuple.size_hint().is_none() {
+            if tuple.size_hint().is_none() {
                 return Ok(T::default());
             }
             tuple.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))
         }
     }
 
-    let is_binary = !from.is_human_readable();
-    from.deserialize_tuple(1, Part { is_binary, part: PhantomData })
+    // JSON names its fields, so `serde(default)` covers a missing one.
+    if from.is_human_readable() { T::deserialize(from) } else { from.deserialize_tuple(1, Part(PhantomData)) }
 }
 
 /// Stores a value as an option that is `None` for its default.

@@ -64,6 +64,8 @@ mod membership;
 mod overlap;
 mod repair;
 mod replica;
+#[cfg(test)]
+mod tests;
 
 pub use batch::Batch;
 pub use decoder::{Decoder, Limits, decode_whole};

@@ -1,4 +1,4 @@
-//! The Quorate server: connects the state machine of [`quorate_node`] to sockets, clocks and storage.
+//! The Quorate server: connects the state machine of [`quorate_core`] to sockets, clocks and storage.
 //!
 //! All protocol decisions are made in the core. Start reading at [`process`], which assembles a node, and [`driver`],
 //! which runs it.

@@ -8,6 +8,9 @@ use std::path::Path;
 
 use quorate_core::Effect;
 use quorate_core::io::effect::Notice;
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::{Owner, StoreToken};
+use quorate_core::types::row::{RowKind, RowRange};
 use quorate_sim::{Session, build_fingerprint};
 use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;
@@ -19,7 +22,7 @@ use crate::support::binary::capture;
 const RELEASES: [&str; 5] = ["303aaef", "c59d46f", "8616ce8", "753466d5", "c465294b"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
 const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
-const RECORDINGS: [(&str, &str); 16] = [
+const RECORDINGS: [(&str, &str); 17] = [
     ("303aaef", "simulated.node.jsonl"),
     ("c59d46f", "simulated.node.jsonl"),
     ("c59d46f", "served.node.jsonl"),
@@ -37,6 +40,8 @@ const RECORDINGS: [(&str, &str); 16] = [
     ("c465294b", "simulated.node.jsonl"),
     ("c465294b", "served.node.jsonl"),
     ("c465294b", "mid-run.node.jsonl"),
+    // Seed 50 of that release, on n3. Format 1 has left out details of these effects.
+    ("c465294b", "scan-and-stream.node.jsonl"),
 ];
 
 /// Snapshots after the first event of a run, with the kinds of step that no earlier release has.
@@ -231,6 +236,37 @@ fn released_node_recordings_show_every_step() {
         let (shown, _) = release.run(&format!("trace show {name}"), &[0]);
         assert_eq!(shown.lines().filter(|line| line.starts_with("step ")).count(), steps.len(), "{commit}/{name}");
     }
+}
+
+/// The file has single steps from the recordings of 140 seeds, one for each field and variant in them. It cannot replay.
+#[test]
+fn every_step_of_format_1_is_read_into_the_types_of_today() {
+    let trace = NodeTrace::read(&Release::unpack("c465294b").text("every-shape.jsonl")).unwrap();
+    let written = trace.write();
+    let opened = ["Scan", "Gc", "Stream", "Region", "Disk", "Overlap", "Expiring", "Majority", "Purge", "Backfill"];
+    for name in opened.into_iter().chain(["PeerPositions", "DiskFull", "DiskFailed", "ValueDamaged"]) {
+        assert!(written.contains(&format!("\"{name}\"")), "no step has `{name}`");
+    }
+
+    let (carrier, reserved_slot) = ("127,81,118,51", "\"slot\":42949");
+    assert!(!written.contains(carrier) && !written.contains(reserved_slot));
+    assert!(NodeTrace::read(&written).unwrap().steps == trace.steps);
+}
+
+#[test]
+fn recording_of_format_1_replays_after_it_is_written_again() {
+    let trace = NodeTrace::read(&Release::unpack("c465294b").text("scan-and-stream.node.jsonl")).unwrap();
+    assert!(NodeTrace::read(&trace.write()).unwrap().replay().is_ok());
+}
+
+#[test]
+fn step_may_hold_several_values_of_the_largest_size() {
+    let recording = Release::unpack("c465294b").text("served.node.jsonl");
+    let mut trace = NodeTrace::read(&recording).unwrap();
+    let value = Step::Put { row: RowRange::own(RowKind::Fact).row("k".into()), value: vec![255; 1 << 20].into() };
+    let effect = Effect::Store { token: StoreToken { owner: Owner::Host, number: 1 }, op: StoreOp::step(value) };
+    trace.steps[0].effects = vec![effect; 2];
+    assert!(NodeTrace::read(&trace.write()).unwrap().steps == trace.steps);
 }
 
 #[test]

@@ -265,6 +265,7 @@ fn text_from_a_trace_or_snapshot_cannot_forge_lines() {
         ("trace show r.node.jsonl", 0),
     ] {
         for (file, format) in [("t", "text"), ("s", "text"), ("t", "json")] {
+            let code = if line.contains("--interactive") && format == "json" { 2 } else { code };
             let line = format!("{} --format {format}", line.replace("FILE", file));
             assert_inert(&line, &expect(&folder, &line, code, ""));
         }

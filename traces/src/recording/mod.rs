@@ -20,7 +20,9 @@ mod log;
 
 pub use log::{LoggedStep, NodeLog};
 
-use crate::lines::{Line, LineError, TraceError, format_parse_error, lines, push_line, read_file};
+use crate::lines::{
+    FILE_BYTES_MAX, Line, LineError, TraceError, format_parse_error, lines_up_to, push_line, read_file,
+};
 use crate::names::{base64, from_base64};
 use quorate_core::io::effect::Notice;
 use quorate_core::node::saved;
@@ -177,7 +179,7 @@ impl Header {
 fn read_lines(text: &str) -> Result<(Line<'_>, Header, impl Iterator<Item = Result<Line<'_>, LineError>>), LineError> {
     // Ignore an incomplete last line, left by a process that was killed while writing.
     let complete_lines = text.rfind('\n').map_or(text, |end| &text[..=end]);
-    let mut lines = lines(complete_lines);
+    let mut lines = lines_up_to(complete_lines, FILE_BYTES_MAX as usize);
     let empty_file = LineError { line: 1, problem: "the file is empty".into() };
     let first = lines.next().unwrap_or(Err(empty_file))?;
     match first.fields.get("quorate_node").and_then(serde_json::Value::as_u64) {

@@ -48,7 +48,7 @@ macro_rules! saved_node {
                 let names = [$(stringify!($part),)* $(stringify!($later),)*];
                 let mut parts = to.serialize_struct("SavedNode", names.len())?;
                 $(parts.serialize_field(stringify!($part), &self.$($place).+)?;)*
-                $(parts.serialize_field(stringify!($later), &(&self.$($later_place).+,))?;)*
+                $(parts.serialize_field(stringify!($later), &self.$($later_place).+)?;)*
                 parts.end()
             }
         }

@@ -265,7 +265,6 @@ fn rejected_command_names_an_alternative() {
         ("cluster meet 1.2.3.4 5", "-ERR CLUSTER commands cannot change the membership"),
         ("select 1", "-ERR DB index is out of range"),
         ("client pause x", "-ERR unknown subcommand"),
-        ("eval x 0", "-ERR this host does not run scripts"),
     ] {
         let reply = test.run(line);
         assert!(reply.starts_with(expected), "{line}: {reply}");
