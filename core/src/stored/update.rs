@@ -1,7 +1,7 @@
 //! Chain updates in rows and frames.
 //!
-//! The stored form has no field for a TTL. In an update that writes one, `is_met` is false although there is content, which version 1
-//! never produces, and the content is the encoded record.
+//! The stored form has no field for a TTL. In an update that writes one, `is_met` is false although there is content,
+//! which version 1 never produces, and the content is the encoded record.
 //!
 //! It has none for a request's hash either. In postcard, that is a further value of `is_met`.
 

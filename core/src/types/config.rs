@@ -95,31 +95,22 @@ pub struct Config {
     /// Initial value of epochs and terms, for the same purpose: bootstrap members start as if this many leaders had
     /// each committed one no-op entry. Must be equal on all of them.
     pub epochs_from: u64,
-
-    // The saved form of a node holds the fields from here on in other places; see `node/saved`.
     /// The age from which this node collects tombstones. At zero it only takes part in the rounds of other nodes. GC needs
     /// the Raft log.
-    #[serde(skip)]
     pub gc_delay: Duration,
     /// How long a member may be down, or its disk broken, before its replicas are restored on other members: the Raft
     /// leader then starts the moves, and their targets do without that member. Zero leaves that to an operator.
-    #[serde(skip)]
     pub down_after: Duration,
-    /// The time from which a write counts as slow. A quarter of the request timeout applies if that is less, or for `None`.
-    #[serde(skip)]
+    /// The time from which a write counts as slow. It is at most a quarter of the request timeout, also for `None`.
     pub slow_write: Option<Duration>,
     /// The fewest members with which a chain acknowledges a write, unless it has fewer replicas. From cluster version 4
     /// on, the highest setting of any member applies.
-    #[serde(skip)]
     pub chain_members_min: u8,
     /// The bytes per second that this node pulls for rebuilds and moves, or zero for no limit.
-    #[serde(skip)]
     pub rebuild_rate: u64,
     /// Whether most reads ask only as many replicas as they need. If not, every read asks all.
-    #[serde(skip)]
     pub has_partial_reads: bool,
     /// The fixed limits. The simulator lowers them, so that a short run crosses them.
-    #[serde(skip)]
     pub limits: Limits,
 }
 

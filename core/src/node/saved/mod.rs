@@ -59,7 +59,30 @@ saved_node! {
     parts {
         me: NodeId = shared.me,
         sender: crate::io::message::Sender = shared.sender,
-        config: Config = shared.config,
+        request_timeout: Duration = shared.config.request_timeout,
+        resend_interval: Duration = shared.config.resend_interval,
+        introduce_interval: Duration = shared.config.introduce_interval,
+        clock_drift_max: Duration = shared.config.clock_drift_max,
+        sequence_lease: u64 = shared.config.sequence_lease,
+        value_bytes_max: usize = shared.config.value_bytes_max,
+        in_flight_max: usize = shared.config.in_flight_max,
+        waiting_bytes_max: usize = shared.config.waiting_bytes_max,
+        remembered_operations_max: usize = shared.config.remembered_operations_max,
+        siblings_max: u16 = shared.config.siblings_max,
+        record_bytes_max: u32 = shared.config.record_bytes_max,
+        hint_bytes_max: usize = shared.config.hint_bytes_max,
+        hint_age_max: Duration = shared.config.hint_age_max,
+        hint_window_bytes: u32 = shared.config.hint_window_bytes,
+        refill_share: u8 = shared.config.refill_share,
+        repair_interval: Duration = shared.config.repair_interval,
+        election_timeout: Duration = shared.config.election_timeout,
+        lease_length: Duration = shared.config.lease,
+        voters_max: u8 = shared.config.voters_max,
+        moves_max: u16 = shared.config.moves_max,
+        probe_interval: Duration = shared.config.probe_interval,
+        local_health_max: u8 = shared.config.local_health_max,
+        counters_from: u64 = shared.config.counters_from,
+        epochs_from: u64 = shared.config.epochs_from,
         cluster: crate::cluster::ClusterState = shared.cluster,
         fingerprint: u64 = shared.fingerprint,
         accepted_peers: BTreeMap<NodeId, (Incarnation, Boot)> = shared.accepted_peers,
@@ -133,8 +156,14 @@ saved_node! {
         value_waits: state::value_waits::ValueWaits = shared.value_waits,
     }
     {
-        let config =
-            Config { gc_delay, down_after, slow_write, chain_members_min, rebuild_rate, has_partial_reads, limits, ..config };
+        let config = Config {
+            request_timeout, resend_interval, introduce_interval, clock_drift_max, sequence_lease, value_bytes_max,
+            in_flight_max, waiting_bytes_max, remembered_operations_max, siblings_max, record_bytes_max,
+            hint_bytes_max, hint_age_max, hint_window_bytes, refill_share, repair_interval, election_timeout,
+            voters_max, moves_max, probe_interval, local_health_max, counters_from, epochs_from, gc_delay, down_after,
+            slow_write, chain_members_min, rebuild_rate, has_partial_reads, limits,
+            lease: lease_length,
+        };
         let mut node = InitializedNode {
             shared: NodeState {
                 me, sender, config, cluster, fingerprint, accepted_peers, timestamps, clock_skew, reported_trust,
