@@ -53,7 +53,7 @@ pub struct Call {
     pub at: u64,
     /// The name of the client, or of its task.
     pub client: String,
-    /// The client's machine, as in [`crate::internal::Connections::Machine`].
+    /// The client's machine, as in [`crate::Connections::Machine`].
     pub machine: u32,
     /// The command and its arguments.
     pub command: String,

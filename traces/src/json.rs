@@ -5,9 +5,8 @@
 
 use crate::environment::{LayoutPlan, MessageDelays};
 use crate::frontend::{FrontendInput, FrontendPlan};
+use crate::lines::to_text;
 use crate::{Directive, FaultRecord, KeyStep, NetworkPlan, Op, OperatorStep, Plan, ScanPlan, TransactionPlan};
-use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// A value with a JSON form.
@@ -40,13 +39,4 @@ impl_json! {
     Plan, NetworkPlan, ScanPlan, FaultRecord, Directive, Option<LayoutPlan>, Option<MessageDelays>,
     Vec<Op>, Vec<OperatorStep>, Vec<KeyStep>, BTreeMap<u32, TransactionPlan>,
     FrontendPlan, Vec<FrontendInput>, quorate_core::Input, quorate_core::Effect,
-}
-
-pub(crate) fn to_text<T: Serialize>(value: &T) -> String {
-    serde_json::to_string(value).expect("trace types have only string keys")
-}
-
-/// Parses the result of [`to_text`].
-pub(crate) fn to_tree(text: &str) -> Value {
-    serde_json::from_str(text).expect("a serializer writes valid JSON")
 }

@@ -8,11 +8,10 @@
 //! | layer | files | contents |
 //! |---|---|---|
 //! | text | `names`, `lines` | text forms of nodes, clients, seeds, keys and values; size-limited JSON Lines input |
-//! | plans | `plan`, `op`, `directive`, `operator`, `workload`, `trigger` | the cluster and its environment, client operations, directives for messages, operator steps, scans, transactions and triggers |
+//! | plans | `plan`, `shape`, `op`, `directive`, `operator`, `workload`, `trigger` | the cluster and its environment, client operations, directives for messages, operator steps, scans, transactions and triggers |
 //! | environments | `environment` | the failure domains of a real cluster, and the delays of an experiment |
 //! | front ends | `frontend` | the recorded inputs and the connection faults of a run through the request path |
 //! | applications | `application` | the calls and the task faults of an application test |
-//! | plan steps | `steps` | the steps of a plan as a list, which files store and the shrinker removes from |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
 //! | node traces | `recording` | recording and replay, also of format 1; the steps of a trace from any build, as untyped JSON |
@@ -35,7 +34,7 @@ mod op;
 mod operator;
 mod plan;
 mod recording;
-mod steps;
+mod shape;
 mod trace;
 mod trigger;
 pub mod words;
@@ -50,12 +49,12 @@ pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
 pub use op::{Level, Op, OpKind, Retry, Ttl};
 pub use operator::{OperatorAction, OperatorStep};
-pub use plan::{
-    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
-    Shape, Timeouts,
-};
+pub use plan::{Plan, PlanStep};
 pub use recording::{Divergence, LoggedStep, NodeLog, NodeTrace, Step};
-pub use steps::PlanStep;
+pub use shape::{
+    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Scheduler, ServicePlan, Shape,
+    Timeouts,
+};
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 pub use trigger::{Transition, TriggerPlan, TriggeredFault};
 pub use workload::{KeyCondition, KeyStep, OutageKind, OutagePlan, RealisticPlan, ScanPlan, TransactionPlan};

@@ -1,6 +1,5 @@
 //! A strict JSON Lines reader with size limits. Every error names the file and the line.
 
-use crate::json::{to_text, to_tree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -196,4 +195,13 @@ pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
 pub(crate) fn push_line<T: Serialize>(text: &mut String, value: &T) {
     text.push_str(&to_text(value));
     text.push('\n');
+}
+
+pub(crate) fn to_text<T: Serialize>(value: &T) -> String {
+    serde_json::to_string(value).expect("trace types have only string keys")
+}
+
+/// Parses the result of [`to_text`].
+pub(crate) fn to_tree(text: &str) -> Value {
+    serde_json::from_str(text).expect("a serializer writes valid JSON")
 }

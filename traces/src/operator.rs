@@ -1,7 +1,7 @@
 //! Operator steps: the commands that a plan gives to its cluster, and what its operator does to machines.
 
 use crate::names;
-use crate::plan::KeyspacePlan;
+use crate::shape::KeyspacePlan;
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -23,8 +23,8 @@
 
 use crate::lines::{Line, LineError, TraceError, lines, push_line, read_file};
 use crate::op::Op;
-use crate::plan::{Plan, Shape};
-use crate::steps::{PlanStep, StepLine};
+use crate::plan::{Plan, PlanStep, StepLine};
+use crate::shape::Shape;
 use crate::workload::WorkloadStep;
 use crate::{FaultRecord, names};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! shown as two sides, and the fields named in `DURATION_FIELDS` are shown as durations.
 
 use crate::Fault;
-use crate::json::{to_text, to_tree};
+use crate::lines::{to_text, to_tree};
 use serde_json::{Map, Value};
 use std::fmt;
 

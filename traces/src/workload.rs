@@ -5,12 +5,12 @@ use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan};
 use crate::frontend::{ConnectionFault, FrontendInput, FrontendPlan};
 use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
-use crate::plan::{Latency, Plan};
+use crate::shape::Latency;
 use crate::trigger::TriggerPlan;
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The line of a trace that sets a field of [`Plan`], or adds an element to it. The fields have the documentation.
+/// The line of a trace that sets a field of [`crate::Plan`], or adds an element to it. The fields have the documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum WorkloadStep {
@@ -271,44 +271,6 @@ impl WorkloadStep {
         "own-chain-members-min",
         "default-counts",
     ];
-
-    /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
-    pub(crate) fn time(&self, plan: &Plan) -> Option<u64> {
-        match self {
-            Self::Finalize { at } | Self::Version3 { at } | Self::Version4 { at } => Some(*at),
-            Self::Scan(ScanPlan { at, .. }) => Some(*at),
-            Self::FrontendInput(FrontendInput { at, .. }) | Self::ConnectionFault(ConnectionFault { at, .. }) => {
-                Some(*at)
-            }
-            Self::TaskFault(fault) => Some(fault.at),
-            Self::Application(event) => Some(event.at()),
-            Self::Outage(_) => Some(plan.shape.phases.heal_at),
-            Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
-            Self::SlowReads(_)
-            | Self::Gc { .. }
-            | Self::Trigger(_)
-            | Self::Realistic(_)
-            | Self::Layout(_)
-            | Self::Experiment(_)
-            | Self::Strict(_)
-            | Self::ClosingSockets {}
-            | Self::SendQueue { .. }
-            | Self::ChainMembersMin(_)
-            | Self::DefaultCounts {}
-            | Self::OwnChainMembersMin { .. }
-            | Self::ChainClientsMax(_)
-            | Self::ValueLimit { .. }
-            | Self::Limit { .. }
-            | Self::NodeOracles {}
-            | Self::DownAfter(_)
-            | Self::Frontend(_)
-            | Self::DisksHangFrom(_)
-            | Self::WrongIds { .. }
-            | Self::NewestReads { .. }
-            | Self::ValueDamage { .. }
-            | Self::ReadErrors { .. } => Some(0),
-        }
-    }
 }
 
 impl std::fmt::Display for WorkloadStep {

@@ -126,7 +126,9 @@ pub enum Request {
 pub struct ScanRequest {
     /// The keys to list.
     pub query: ScanQuery,
-    /// The level; see [`ScanQuery::into_request`].
+    /// The level applies to `lww` and `siblings` keyspaces, and never counts fallback replicas. A register is read from
+    /// a majority, or from every replica at [`Consistency::All`]. A chain is read from one serving member at any level,
+    /// because each has every acknowledged write. `Linearizable` and `Own` are refused.
     pub consistency: Consistency,
     /// As for a [`KeyRequest`].
     pub timeout: Option<Duration>,

@@ -160,7 +160,7 @@ impl Config {
     pub(crate) const RECORD_BYTES_LIMIT: usize = 16 << 20;
     /// Factor by which writes admitted by peers may exceed `waiting_bytes_max`, so that a node saturated by its own
     /// clients does not fail its peers' writes.
-    pub(crate) const REPLICA_SHARE: usize = 2;
+    pub const REPLICA_SHARE: usize = 2;
     /// Hard limit on any request timeout: 60 s.
     pub const REQUEST_TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
 

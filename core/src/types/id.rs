@@ -193,7 +193,7 @@ pub struct OperationId {
 
 impl OperationId {
     /// Maximum length of a client name, in bytes.
-    pub(crate) const CLIENT_BYTES_MAX: usize = 64;
+    pub const CLIENT_BYTES_MAX: usize = 64;
 
     /// Creates an id. Returns `None` if the client name is empty or longer than [`Self::CLIENT_BYTES_MAX`].
     pub fn checked(client: Bytes, sequence: u64) -> Option<Self> {

@@ -95,7 +95,7 @@ impl Transaction {
         self.watched.zip(self.missing_since)
     }
 
-    /// Requests the data for [`Self::results`]: the outcome is then `Changed` or `Unmet`. Only the head that evaluated
+    /// Requests the data from which `Outcome::results` gives the result of each operation. Only the head that evaluated
     /// the transaction has that data, so its failure can leave the outcome `Unknown`.
     #[must_use]
     pub fn with_results(self) -> Self {

@@ -35,6 +35,14 @@ impl fmt::Display for Secret {
     }
 }
 
+/// Returns a seed that no client can predict.
+#[cfg(feature = "process")]
+pub(crate) fn random_seed() -> u64 {
+    use std::hash::{BuildHasher, RandomState};
+
+    RandomState::new().hash_one(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

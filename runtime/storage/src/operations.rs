@@ -41,7 +41,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// See [`DiskStore::commit`].
+    /// See [`crate::DiskStore::commit`].
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
@@ -52,7 +52,7 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// See [`DiskStore::collect`].
+    /// See [`crate::DiskStore::collect`].
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.

@@ -25,10 +25,11 @@ mod service_level;
 mod steps;
 
 pub(crate) use chain_routing::ChainEvent;
-pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
+pub(crate) use observation::{NodeEvent, NodeView, Observation, RecordChange};
 pub use outcomes::availability::RequestCounts;
 pub(crate) use outcomes::chain_log::Sequenced;
 pub(crate) use outcomes::chain_model::{ChainRequest, Head};
+pub(crate) use outcomes::durable::KeyWrite;
 pub(crate) use outcomes::epochs::is_epoch_mismatch;
 pub(crate) use outcomes::garbage::Leftover;
 pub(crate) use outcomes::hints::HintBytes;

@@ -1,6 +1,7 @@
 //! Observations: the events from which the oracles learn about a run. They see nothing else.
 
 use super::chain_routing::ChainEvent;
+use super::outcomes::durable::KeyWrite;
 use super::outcomes::garbage::Leftover;
 use super::outcomes::hints::HintBytes;
 use super::outcomes::scans::AnsweredPage;
@@ -24,23 +25,7 @@ use quorate_core::types::time::{Instant, Now};
 use quorate_core::types::version::{Actor, Hlc, Record, Summary, Version};
 use quorate_core::{Effect, Input, Node};
 use quorate_traces::{Level, Ttl};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// The effect of a storage step on a key.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum KeyWrite {
-    /// The incoming versions are merged with the stored record.
-    Merged(Summary),
-    /// A write with this version gets a dot and is added as a sibling, unless the key already has too many.
-    DotAssigned(Version),
-    /// A fallback replica stores the incoming versions as a hint.
-    HintStored(Summary),
-    /// A fallback replica deletes its hint.
-    HintDeleted,
-    /// A node deletes its record because it is no longer a replica.
-    ReplicaDropped,
-}
 
 /// A running node, as the step oracles see it.
 pub(crate) struct NodeView<'a> {

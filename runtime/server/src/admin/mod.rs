@@ -49,7 +49,6 @@ use crate::descriptors::Budget;
 use crate::driver::Host;
 use crate::observe::metrics::{Metrics, NodeState};
 use crate::observe::progress::ProgressWatch;
-use crate::process::{ServeError, load_security};
 use crate::secret::Secret;
 use crate::security::Security;
 use crate::service::ServiceError;
@@ -115,8 +114,8 @@ impl Status {
         settings: &Settings,
         metrics: Arc<Metrics>,
         iterations: impl Fn() -> u64 + Send + Sync + 'static,
-    ) -> Result<Self, ServeError> {
-        let security = load_security(settings, &metrics)?;
+    ) -> std::io::Result<Self> {
+        let security = settings.load_security(&metrics)?;
         let token = settings.admin_token.clone();
         let progress = ProgressWatch::new(iterations());
         Ok(Self {

@@ -45,15 +45,21 @@ impl super::Settings {
     /// # Panics
     /// Panics if a TLS file or the users file has become invalid since these settings were checked.
     pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
-        let security = Security::load(self.security_sources(), cluster.metrics.security.clone())
+        let security = self
+            .load_security(&cluster.metrics)
             .unwrap_or_else(|problem| panic!("a file has changed since the configuration was checked: {problem}"));
         self.endpoint_sharing(cluster, security)
+    }
+
+    /// Loads the TLS files and the users. This fails only if they have changed since these settings were checked.
+    pub(crate) fn load_security(&self, metrics: &crate::observe::metrics::Metrics) -> std::io::Result<Arc<Security>> {
+        Security::load(self.security_sources(), metrics.security.clone()).map_err(std::io::Error::other)
     }
 
     /// Builds the endpoint around a security state that other ports already use.
     pub(crate) fn endpoint_sharing(&self, cluster: Rc<Cluster>, security: Arc<Security>) -> Endpoint {
         let Sections { limits, redis, .. } = &self.sections;
-        let endpoint = self.sections.endpoint(cluster, security, crate::driver::random_seed());
+        let endpoint = self.sections.endpoint(cluster, security, crate::secret::random_seed());
         endpoint.limits.set(self.session);
         endpoint.slowlog.configure(redis.slowlog_threshold.0, redis.slowlog_length);
         endpoint.update_facts(|facts| facts.clients_max = Some(limits.max_clients));

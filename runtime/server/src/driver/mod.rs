@@ -48,7 +48,6 @@ pub use accept::accept_clients;
 pub(crate) use accept::accept_cluster_clients;
 pub use host::Host;
 pub(crate) use own_address::OwnAddress;
-pub(crate) use script_threads::random_seed;
 
 use std::rc::Rc;
 use std::sync::Arc;

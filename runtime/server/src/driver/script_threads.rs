@@ -6,7 +6,6 @@
 //! batches in flight. A long pipeline therefore delays another client by one batch, not by all of them.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 
@@ -14,6 +13,7 @@ use quorate_core::types::time::Instant;
 use tokio::sync::Notify;
 
 use crate::resp::{Batch, FinishedBatch, Interpreter, ScriptRunner, Ticket};
+use crate::secret::random_seed;
 
 const THREADS_MAX: usize = 4;
 /// Lua nests up to 200 calls of C functions, some with a buffer of 8 kB.
@@ -127,10 +127,6 @@ impl Worker {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-pub(crate) fn random_seed() -> u64 {
-    RandomState::new().hash_one(())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use tracing::{error, info, warn};
 
 use super::signals::{self, ShutdownSignal, SignalRequest};
-use super::{ServeError, Serving, Stopped, logging, permissions, reload, serve_with};
+use super::{ServeError, Serving, Stopped, invalid_configuration, logging, permissions, reload, serve_with};
 use crate::admin::{self, Status};
 use crate::build_info;
 use crate::config::{Problems, Settings};
@@ -50,7 +50,7 @@ pub fn run(
     let iterations = move || {
         shared_progress.get().map_or_else(|| started_at.elapsed().as_millis() as u64, |progress| progress.iterations())
     };
-    let status = Arc::new(Status::new(&config, Arc::clone(&metrics), iterations)?);
+    let status = Arc::new(Status::new(&config, Arc::clone(&metrics), iterations).map_err(invalid_configuration)?);
     let security = status.security();
     let address = config.sections.admin.enabled.then_some(config.sections.listen.admin.as_str());
     let admin = address.map(|address| serve_admin(address, Arc::clone(&status))).transpose()?;

@@ -231,14 +231,12 @@ pub fn serve<T>(
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
     descriptors::raise_limit();
-    let security = load_security(&settings, &metrics)?;
+    let security = settings.load_security(&metrics).map_err(invalid_configuration)?;
     serve_with(settings, metrics, security, started, stop)
 }
 
-/// Loads the TLS files and the users. This fails only if they have changed since the settings were validated.
-pub(crate) fn load_security(settings: &Settings, metrics: &Metrics) -> Result<Arc<Security>, ServeError> {
-    Security::load(settings.security_sources(), metrics.security.clone())
-        .map_err(|problem| ServeError::System { what: "invalid configuration", source: std::io::Error::other(problem) })
+fn invalid_configuration(source: std::io::Error) -> ServeError {
+    ServeError::System { what: "invalid configuration", source }
 }
 
 /// Like [`serve`], with the security state that the admin endpoint shares.

@@ -256,7 +256,7 @@ fn summary_of(record: Option<&Record>) -> Summary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::observation::KeyWrite;
+    use crate::oracle::outcomes::durable::KeyWrite;
     use bytes::Bytes;
     use quorate_core::types::version::Content;
 

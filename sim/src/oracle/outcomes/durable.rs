@@ -8,12 +8,26 @@
 //! After a restart, everything that was durable must be recovered, except on a disk that has just been replaced or
 //! rolled back, and for the keys that were unreadable or whose write has failed on unreadable rows.
 
-use crate::oracle::observation::KeyWrite;
 use crate::oracle::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The effect of a storage step on a key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum KeyWrite {
+    /// The incoming versions are merged with the stored record.
+    Merged(Summary),
+    /// A write with this version gets a dot and is added as a sibling, unless the key already has too many.
+    DotAssigned(Version),
+    /// A fallback replica stores the incoming versions as a hint.
+    HintStored(Summary),
+    /// A fallback replica deletes its hint.
+    HintDeleted,
+    /// A node deletes its record because it is no longer a replica.
+    ReplicaDropped,
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct DurabilityOracle {

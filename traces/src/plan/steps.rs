@@ -2,12 +2,14 @@
 //!
 //! A step is one element of a list in a [`Plan`], or one optional setting.
 
+use super::Plan;
 use crate::directive::Directive;
 use crate::fault::FaultRecord;
+use crate::frontend::{ConnectionFault, FrontendInput};
 use crate::op::Op;
 use crate::operator::OperatorStep;
-use crate::plan::{Plan, Shape};
-use crate::workload::WorkloadStep;
+use crate::shape::Shape;
+use crate::workload::{ScanPlan, WorkloadStep};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
@@ -27,7 +29,7 @@ pub(crate) enum StepLine {
 /// The JSON form of a whole plan. It spells steps as a trace does, so the fields of [`Plan`] can change freely.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StoredPlan {
+pub(super) struct StoredPlan {
     scenario: String,
     shape: Shape,
     ops: Vec<Op>,
@@ -56,6 +58,46 @@ impl PlanStep {
             StepLine::Directive(_) => None,
             StepLine::Operator(step) => Some(step.at),
             StepLine::Workload(step) => step.time(plan),
+        }
+    }
+}
+
+impl WorkloadStep {
+    /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
+    fn time(&self, plan: &Plan) -> Option<u64> {
+        match self {
+            Self::Finalize { at } | Self::Version3 { at } | Self::Version4 { at } => Some(*at),
+            Self::Scan(ScanPlan { at, .. }) => Some(*at),
+            Self::FrontendInput(FrontendInput { at, .. }) | Self::ConnectionFault(ConnectionFault { at, .. }) => {
+                Some(*at)
+            }
+            Self::TaskFault(fault) => Some(fault.at),
+            Self::Application(event) => Some(event.at()),
+            Self::Outage(_) => Some(plan.shape.phases.heal_at),
+            Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
+            Self::SlowReads(_)
+            | Self::Gc { .. }
+            | Self::Trigger(_)
+            | Self::Realistic(_)
+            | Self::Layout(_)
+            | Self::Experiment(_)
+            | Self::Strict(_)
+            | Self::ClosingSockets {}
+            | Self::SendQueue { .. }
+            | Self::ChainMembersMin(_)
+            | Self::DefaultCounts {}
+            | Self::OwnChainMembersMin { .. }
+            | Self::ChainClientsMax(_)
+            | Self::ValueLimit { .. }
+            | Self::Limit { .. }
+            | Self::NodeOracles {}
+            | Self::DownAfter(_)
+            | Self::Frontend(_)
+            | Self::DisksHangFrom(_)
+            | Self::WrongIds { .. }
+            | Self::NewestReads { .. }
+            | Self::ValueDamage { .. }
+            | Self::ReadErrors { .. } => Some(0),
         }
     }
 }
