@@ -21,6 +21,7 @@ use std::assert_matches;
 use std::cell::Cell;
 use std::rc::Rc;
 
+const NO_NODES: [u32; 0] = [];
 const SECOND: Duration = Duration::from_secs(1);
 const DELAY: Duration = Duration::from_secs(2);
 
@@ -99,8 +100,8 @@ fn tombstones_and_expired_values_are_purged_after_the_delay_in_every_mode() {
         prefixes.iter().for_each(|prefix| assert_eq!(holders(&cluster, &format!("{prefix}{{a}}deleted")).len(), 3));
         collect(&mut cluster);
         for prefix in prefixes {
-            assert_eq!(holders(&cluster, &format!("{prefix}{{a}}deleted")), [], "{prefix}");
-            assert_eq!(holders(&cluster, &format!("{prefix}{{a}}expired")), [], "{prefix}");
+            assert_eq!(holders(&cluster, &format!("{prefix}{{a}}deleted")), NO_NODES, "{prefix}");
+            assert_eq!(holders(&cluster, &format!("{prefix}{{a}}expired")), NO_NODES, "{prefix}");
             assert_eq!(value(&call(&mut cluster, 4, get(&format!("{prefix}{{a}}live1")))), "v");
         }
         let statuses = cluster.hosts.values().map(|host| host.node.gc_status());
@@ -177,7 +178,7 @@ fn former_replica_does_not_replay_a_deleted_value() {
     collect(&mut cluster);
     cluster.blocked_replay_key = None;
     cluster.run_for(Duration::from_secs(5));
-    assert_eq!(holders(&cluster, "{p64}k"), []);
+    assert_eq!(holders(&cluster, "{p64}k"), NO_NODES);
 }
 
 #[test]
@@ -192,7 +193,7 @@ fn new_generation_drops_a_salvaged_value_whose_tombstone_is_purged() {
     cluster.hosts.get_mut(&c).unwrap().disk.execute(StoreOp::step(Step::Merge { row, record }));
     cluster.change_partition(a, Move::Out { node: NodeId(c) });
     cluster.run_until(|cluster| cluster.is_settled(a));
-    assert_eq!(holders(&cluster, "{p64}k"), []);
+    assert_eq!(holders(&cluster, "{p64}k"), NO_NODES);
 }
 
 #[test]
@@ -286,7 +287,7 @@ fn keys_stay_writable_when_wrong_clocks_have_put_the_floor_in_the_future() {
         call(&mut cluster, 1, delete("{p64}k"));
         collect(&mut cluster);
         cluster.set_wall_clock_offsets(&[1, 2, 3, 4], 0);
-        assert_eq!(holders(&cluster, "{p64}k"), []);
+        assert_eq!(holders(&cluster, "{p64}k"), NO_NODES);
         for (on, text) in [(4, "a"), (3, "b"), (2, "c"), (1, "d")] {
             let context = call(&mut cluster, on, get("{p64}k")).context;
             let written = call(&mut cluster, on, with_context(put("{p64}k", text), context));
@@ -312,7 +313,7 @@ fn purge_waits_for_a_fallback_that_holds_the_deleted_value() {
     assert!(cluster.hosts[&a].node.gc_status().blocked_by.contains(&NodeId(d)));
     cluster.blocked_replay_key = None;
     collect(&mut cluster);
-    assert_eq!(holders(&cluster, "{p64}k"), []);
+    assert_eq!(holders(&cluster, "{p64}k"), NO_NODES);
 }
 
 #[test]
@@ -335,7 +336,7 @@ fn late_write_to_a_fallback_does_not_outlive_the_purge() {
         cluster.inject(from, to, Body::Hint(HintMessage::Offer));
         cluster.receive(to, from, duplicate);
     }
-    assert_eq!(holders(&cluster, "{p64}k"), []);
+    assert_eq!(holders(&cluster, "{p64}k"), NO_NODES);
 }
 
 #[test]
@@ -366,7 +367,7 @@ fn hint_that_was_read_before_a_fence_is_read_again() {
     cluster.run_until(|cluster| holders(cluster, "{p64}second").is_empty());
     cluster.hold(|_, _| false);
     cluster.run_for(Duration::from_secs(5));
-    assert_eq!(holders(&cluster, "{p64}second"), []);
+    assert_eq!(holders(&cluster, "{p64}second"), NO_NODES);
 }
 
 #[test]

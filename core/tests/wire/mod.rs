@@ -227,6 +227,10 @@ proptest! {
     #[test]
     fn every_message_round_trips(message in generate::message(), stream: u32) {
         let encoded = wire::encode(CLUSTER, stream, &message);
+        if encoded.len() < 10_000 {
+            let recorded = serde_json::to_string(&message).unwrap();
+            prop_assert_eq!(&serde_json::from_str::<Message>(&recorded).unwrap(), &message);
+        }
         let bytes = encoded.clone().into_bytes();
         prop_assert_eq!(encoded.len(), bytes.len());
         for frame in encoded.frames() {
