@@ -50,7 +50,7 @@ jobs:
       image: rust:1.100-bookworm
       options: --init --privileged
     steps:
-      # The upgrade tests build earlier releases from the history.
+      # The upgrade test builds the last release from the history.
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0

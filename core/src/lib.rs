@@ -30,8 +30,9 @@
 //!
 //! [`types::coverage`] lists the rare branches that a simulator sweep should reach.
 //!
-//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. A host also keeps the version of its disk's format: see
-//! [`Node::with_disk_version`], [`Node::wanted_disk_version`] and [`cluster::ClusterState::finalization`].
+//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. A host also keeps the version of its disk's format:
+//! see [`Node::with_disk_version`], [`Node::wanted_disk_version`] and [`cluster::ClusterState::finalization`]. One that
+//! does none of this serves at [`cluster::ClusterVersion::OLDEST_SERVED`], once there is a Raft leader.
 //!
 //! To follow a request, read `node/inputs.rs`, `router.rs` and `protocol/coordinator/mod.rs`, in that order.
 #![no_std]

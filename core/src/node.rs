@@ -102,7 +102,7 @@ impl Clone for Node {
 
 impl Node {
     /// Creates a bootstrap member of a new cluster, on an empty disk. It starts serving once every member has durably
-    /// recorded it. `seed` determines all its random choices.
+    /// recorded it, and a leader has finalized the cluster version. `seed` determines all its random choices.
     ///
     /// # Panics
     /// If the bootstrap configuration does not list `me`. The host must validate its configuration first.
@@ -208,6 +208,7 @@ impl Node {
             is_disk_avoided: false,
             heartbeat_answers: BTreeMap::new(),
             value_waits: Default::default(),
+            needs_served_version: true,
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -271,7 +272,20 @@ impl Node {
         Self { now: Instant::ZERO, role: Role::Initialized(Box::new(InitializedNode { shared, protocols })) }
     }
 
-    /// Sets the cluster version that the disk's format allows. Report a later raise with [`crate::Input::DiskVersionRaised`].
+    /// Starts from metadata in which `version` has been finalized since bootstrap, so that the cluster serves without an
+    /// entry in the log. This is for a host without Raft, and for tests. No disk records it: the host must pass the same
+    /// version at every start of every node, from the first on.
+    #[must_use]
+    pub fn with_bootstrap_version(mut self, version: ClusterVersion) -> Self {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.cluster.assume_finalized(version);
+        }
+        self.with_disk_version(version)
+    }
+
+    /// Sets the cluster version that the disk's format allows, if that is above [`ClusterVersion::OLDEST_SERVED`]. The host
+    /// raises an older disk to that version before it starts the node. Report a later raise with
+    /// [`crate::Input::DiskVersionRaised`].
     #[must_use]
     pub fn with_disk_version(mut self, version: ClusterVersion) -> Self {
         if let Role::Initialized(node) = &mut self.role {
@@ -284,7 +298,7 @@ impl Node {
     pub fn disk_version(&self) -> ClusterVersion {
         match &self.role {
             Role::Initialized(node) => node.protocols.version_gate.disk_version(),
-            Role::Fenced { .. } => ClusterVersion::INITIAL,
+            Role::Fenced { .. } => ClusterVersion::OLDEST_SERVED,
         }
     }
 
@@ -457,8 +471,8 @@ impl Node {
         }
     }
 
-    /// Returns the members whose [`Config::lease`] or [`Config::election_timeout`] differs from this node's, or that
-    /// run release 0.1.0. No read lease is granted to such a member, or to any member while it is a voter.
+    /// Returns the members whose [`Config::lease`] or [`Config::election_timeout`] differs from this node's. No read
+    /// lease is granted to such a member, or to any member while it is a voter.
     pub fn members_with_other_lease_settings(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Initialized(node) => {

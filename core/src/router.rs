@@ -3,7 +3,7 @@
 //! A protocol returns whatever another one must act on, and the router passes it on. The state that several protocols
 //! read is in `state/`.
 
-use crate::cluster::{Change, ClusterState, ClusterVersion};
+use crate::cluster::{Change, ClusterState};
 use crate::io::effect::FenceReason;
 use crate::io::input::{Input, Request};
 use crate::io::message::scan::RowsReply;
@@ -213,7 +213,7 @@ impl Protocols {
         synced: LogPosition,
     ) {
         // Advertise the durable log position only while serving. Earlier writes acknowledge nothing and may be lost.
-        if self.identity.status() == IdentityStatus::Member || self.identity.serves_region(cx) {
+        if self.identity.is_confirmed() || self.identity.serves_region(cx) {
             cx.set_durable_position(synced);
         }
         cx.shared.merkle.on_completed(token, &outcome);
@@ -255,7 +255,7 @@ impl Protocols {
     /// Exchanges committed changes with a peer when one of the two does not list the other. Drops all else.
     fn on_unadmitted_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
         let status = self.identity.status();
-        let has_missed_join = matches!(status, IdentityStatus::Returning | IdentityStatus::Member)
+        let has_missed_join = (status == IdentityStatus::Returning || self.identity.is_confirmed())
             && self.join_contacts.is_later_member(&cx.shared.cluster, from);
         if (status == IdentityStatus::Joining || has_missed_join) && self.join_contacts.is_answer(from, &message.body) {
             cx.observe_peer_hlc(from, message.clock);
@@ -282,7 +282,7 @@ impl Protocols {
         match message.body {
             Body::ConfigLog(answer @ (ConfigLogMessage::Entries { .. } | ConfigLogMessage::State { .. })) => {
                 let learned = self.configuration.latest_learned(cx.shared);
-                let may_handle = is_later && self.version_gate.admits(&answer);
+                let may_handle = is_later && self.version_gate.admits_version(answer.min_version());
                 if may_handle && self.config_log.on_later_history(cx, answer, learned) {
                     self.identity.fence_durably(cx, FenceReason::Replaced);
                 }
@@ -311,7 +311,7 @@ impl Protocols {
             return;
         }
         match (self.identity.status(), &change) {
-            (IdentityStatus::Member, _) => {
+            (IdentityStatus::Finalizing | IdentityStatus::Member, _) => {
                 self.config_log.propose(cx, change);
                 // A forced recovery installs a snapshot.
                 if self.config_log.is_changing_history(cx.shared) {
@@ -359,7 +359,7 @@ impl Protocols {
 
     fn route(&mut self, cx: &mut Context<'_>, from: NodeId, sender: (Sender, Epoch), body: Body) {
         match body {
-            _ if !self.version_gate.admits_other(&body) => {}
+            _ if !self.version_gate.admits(&body) => {}
             Body::Identity(message) => {
                 let (_, applied_epoch) = sender;
                 if self.identity.on_message(cx, from, sender, message) {
@@ -412,9 +412,7 @@ impl Protocols {
                     self.identity.fence_durably(cx, reason);
                 }
             }
-            Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
-            Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
             Body::ConfigLog(message) => {
                 self.config_log.on_message(cx, from, message);
                 self.apply_committed(cx);
@@ -479,8 +477,11 @@ impl Protocols {
             Owner::Stream => self.streams.on_stored(cx, token, outcome),
             Owner::Gc | Owner::ChainGc => self.gc.on_stored(cx, (&self.hints, &self.chain), token, outcome),
             Owner::Identity => {
+                let was_confirmed = self.identity.is_confirmed();
                 if let Some(voter) = self.identity.on_stored(cx, token, outcome) {
                     self.on_propose(cx, Change::Alone(voter));
+                } else if !was_confirmed && self.identity.status() == IdentityStatus::Finalizing {
+                    self.config_log.campaign_if_alone(cx);
                 }
             }
             Owner::Configuration => {
@@ -489,22 +490,23 @@ impl Protocols {
                 let added = cx.shared.local_partitions.update(&cx.shared.cluster, cx.shared.me, &partitions);
                 self.backfill.on_partitions_added(added);
                 self.identity.on_members_changed(cx, &members);
+                self.identity.serve_if_finalized(cx);
                 self.hints.on_reconfigured(cx, &partitions);
                 self.rebuild.on_reconfigured(cx, &partitions);
                 self.streams.target.track(cx.shared, partitions.iter().copied());
                 self.cleanup.on_reconfigured(cx, &partitions);
                 self.coordinator.on_reconfigured(cx, &partitions);
                 self.chain.on_reconfigured(cx, &partitions);
-                if self.version_gate.disk_version() > ClusterVersion::INITIAL {
-                    self.chain.sweep_as_head(cx, partitions.iter().copied());
-                }
+                self.chain.sweep_as_head(cx, partitions.iter().copied());
                 self.scan_coordinator.on_reconfigured(cx);
                 self.prefix_check.on_reconfigured(cx);
                 self.gc.on_reconfigured(cx, &partitions);
                 self.config_log.on_applied(cx);
                 if !cx.shared.is_own_history(epoch_before) {
                     self.identity.on_history_changed(cx);
-                    self.config_log.on_history_changed(cx, self.identity.status() == IdentityStatus::Member);
+                    if self.identity.is_confirmed() {
+                        self.config_log.campaign_if_alone(cx);
+                    }
                 }
                 self.apply_committed(cx);
             }
@@ -584,7 +586,7 @@ impl Protocols {
                 self.expiry.on_timeout(cx, timer, sweeper)
             }
             Timer::Rebuild(timer) => {
-                if is_serving && cx.shared.uses_indexes() {
+                if is_serving {
                     self.repair.load_missing_hashes(cx);
                 }
                 let is_streaming = |partition| self.streams.target.is_streaming(partition);
@@ -634,13 +636,13 @@ impl Protocols {
             }
             Timer::Backfill => self.backfill.advance(cx, is_serving),
             Timer::Membership(timer) => {
-                self.membership.on_timeout(cx, timer, is_serving);
+                self.membership.on_timeout(cx, timer, self.identity.is_confirmed());
                 self.chain.on_member_states(cx);
                 self.identity.save_positions_if_due(cx);
                 disk_space::refresh(cx, is_serving);
             }
             Timer::ConfigLog(timer) => {
-                self.config_log.on_timeout(cx, timer, is_serving);
+                self.config_log.on_timeout(cx, timer, self.identity.is_confirmed());
                 self.apply_committed(cx);
             }
         }

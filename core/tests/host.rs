@@ -83,31 +83,66 @@ impl Cluster {
     }
 }
 
+fn member(id: u32) -> Member {
+    Member::new(NodeId(id), "zone", format!("rack{id}"))
+}
+
+fn bootstrap() -> BootstrapConfig {
+    let keyspaces = KEYSPACES.map(|(prefix, mode)| Keyspace::new(prefix.into(), mode, [3, 2, 2]));
+    BootstrapConfig::checked(CLUSTER, (1..=3).map(member).collect(), 4, 3, keyspaces.into()).unwrap()
+}
+
+fn put(value: Bytes) -> Command {
+    Command::Put { value, ttl: Lifetime::Forever, context: None, presented: None }
+}
+
+fn get() -> Command {
+    Command::Get { context: None, newest_only: true }
+}
+
+fn values(value: &'static str) -> Outcome {
+    Outcome::Values(NonEmpty::one(Bytes::from(value)))
+}
+
+#[test]
+fn host_that_names_no_version_serves_at_version_3() {
+    let mut cluster = Cluster::default();
+    for id in 1..=3 {
+        let node = Node::bootstrap(NodeId(id), bootstrap(), Config::default(), id.into());
+        cluster.hosts.insert(NodeId(id), MemoryHost::new(node));
+    }
+    cluster.run_until(|cluster| (1..=3).all(|id| cluster.node(id).service() == Service::Full));
+
+    for (prefix, _) in KEYSPACES {
+        assert_eq!(cluster.request(1, &format!("{prefix}k"), put("v".into())), Outcome::Stored, "{prefix}");
+        assert_eq!(cluster.request(2, &format!("{prefix}k"), get()), values("v"), "{prefix}");
+    }
+    for id in 1..=3 {
+        assert_eq!(cluster.state(id).version(), ClusterVersion(3));
+        assert_eq!(cluster.node(id).disk_version(), ClusterVersion(3), "the node has asked for no other format");
+    }
+}
+
 #[test]
 fn node_joins_and_serves_at_each_current_cluster_version() {
-    let member = |id| Member::new(NodeId(id), "zone", format!("rack{id}"));
-    let keyspaces = KEYSPACES.map(|(prefix, mode)| Keyspace::new(prefix.into(), mode, [3, 2, 2]));
-    let bootstrap = BootstrapConfig::checked(CLUSTER, (1..=3).map(member).collect(), 4, 3, keyspaces.into()).unwrap();
-    let put = |value| Command::Put { value, ttl: Lifetime::Forever, context: None, presented: None };
-    let get = || Command::Get { context: None, newest_only: true };
-
     for version in [ClusterVersion(3), ClusterVersion::LATEST] {
         let mut cluster = Cluster::default();
         for id in 1..=3 {
-            let node = Node::bootstrap(NodeId(id), bootstrap.clone(), Config::default(), id.into());
+            let node = Node::bootstrap(NodeId(id), bootstrap(), Config::default(), id.into());
             cluster.hosts.insert(NodeId(id), MemoryHost::new(node.with_disk_version(version)));
         }
-        cluster.run_until(|cluster| cluster.state(1).epoch() > ClusterState::BOOTSTRAP_EPOCH);
+        cluster.run_until(|cluster| cluster.node(1).service() == Service::Full);
 
-        let finalization = cluster.state(1).finalization(|id| Some(cluster.node(id.0).disk_version())).unwrap();
-        cluster.handle(NodeId(1), Input::Propose { change: Change::amend(finalization, cluster.state(1).epoch()) });
+        if let Some(finalization) = cluster.state(1).finalization(|id| Some(cluster.node(id.0).disk_version())) {
+            cluster.handle(NodeId(1), Input::Propose { change: Change::amend(finalization, cluster.state(1).epoch()) });
+        }
         cluster.run_until(|cluster| (1..=3).all(|id| cluster.state(id).version() == version));
         for (prefix, _) in KEYSPACES {
             assert_eq!(cluster.request(1, &format!("{prefix}old"), put("old".into())), Outcome::Stored);
         }
 
-        // The new node's disk has the first format, until the node asks for that of the cluster.
-        let node = Node::join(NodeId(4), bootstrap.clone(), Config::default(), 4);
+        // The new node's disk has the format of version 3, until the node asks for that of the cluster.
+        let node = Node::join(NodeId(4), bootstrap(), Config::default(), 4);
         let incarnation = node.sender().unwrap().incarnation;
         cluster.hosts.insert(NodeId(4), MemoryHost::new(node));
         let change = Change::Admit { member: member(4), address: String::new(), incarnation };
@@ -115,7 +150,6 @@ fn node_joins_and_serves_at_each_current_cluster_version() {
         cluster.run_until(|cluster| cluster.node(4).service() == Service::Full && cluster.state(4).is_balanced());
         assert_eq!((cluster.state(4).version(), cluster.node(4).disk_version()), (version, version));
 
-        let values = |value: &'static str| Outcome::Values(NonEmpty::one(Bytes::from(value)));
         for (prefix, _) in KEYSPACES {
             assert_eq!(cluster.request(4, &format!("{prefix}old"), get()), values("old"), "{prefix}");
             assert_eq!(cluster.request(4, &format!("{prefix}new"), put("new".into())), Outcome::Stored, "{prefix}");

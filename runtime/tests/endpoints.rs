@@ -241,7 +241,6 @@ fn keys_are_read_and_written_over_http() {
 #[test]
 fn scan_eventually_returns_every_live_key() {
     let node = start();
-    // Until then, `quorate keys` fails if the epoch changes, as it does with the first election.
     node.wait_until_finalized();
     let writes: String = (0..3_000).map(|number| format!("SET user:{number} {number}\r\n")).collect();
     let writes = format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n");

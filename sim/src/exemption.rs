@@ -178,7 +178,7 @@ exemptions! {
     MonotonicClock "monotonic-clock" ModelGap fixed,
     /// No run limits the rate of rebuilds, and the order of hint replay is checked only without anti-entropy.
     RepairPacing "repair-pacing" ModelGap fixed,
-    /// An old build is today's code at an older cluster version, and an added keyspace of another mode gets no requests.
+    /// An old build is today's code at an older cluster version, an old disk is one without an index, and an added keyspace of another mode gets no requests.
     OldBuilds "old-builds" ModelGap fixed,
 }
 

@@ -63,8 +63,8 @@ pub(crate) enum Purpose {
     NodeSettings = 23,
     /// Operator steps.
     Operations = 24,
-    /// Plan generation: the workloads of cluster version 2.
-    Version2 = 25,
+    /// Plan generation: cluster versions, scans, chain TTLs and GC.
+    Features = 25,
     /// Plan generation: slow and failing reads.
     SlowReads = 26,
     /// Plan generation: triggers.

@@ -108,7 +108,11 @@ fn grouping_messages_and_completions_changes_nothing() {
     use quorate_core::Input::{Message, Stored};
 
     let (mut grouped_messages, mut grouped_completions) = (0, 0);
-    for seed in 0..scaled(6, 40) {
+    for seed in 0..200 {
+        // Few runs deliver two messages of one peer at the same time.
+        if seed >= scaled(6, 40) && grouped_messages.min(grouped_completions) > scaled(0, 100) {
+            break;
+        }
         let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let [mut single, mut grouped] = [(); 2].map(|()| trace.start.clone());

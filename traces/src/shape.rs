@@ -39,6 +39,13 @@ pub struct Shape {
     pub epochs_from: u64,
 }
 
+impl Shape {
+    /// Returns whether the cluster commits its changes through its own Raft log.
+    pub fn has_raft(&self) -> bool {
+        self.timeouts.election > 0 && self.service.as_ref().is_none_or(|service| service.proposes)
+    }
+}
+
 /// The behavior of the simulated configuration service. It admits every node that asks, and replaces one replica of
 /// every partition once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

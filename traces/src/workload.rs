@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum WorkloadStep {
+    /// Only read, as is `Version3`.
     Finalize {
         at: u64,
     },
@@ -76,6 +77,10 @@ pub(crate) enum WorkloadStep {
         members: u8,
     },
     DefaultCounts {},
+    FirstVersion(u32),
+    Unindexed {
+        until: u64,
+    },
 }
 
 /// A failure that never heals.
@@ -236,7 +241,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 33] = [
+    pub(crate) const FIELDS: [&str; 35] = [
         "finalize",
         "scan",
         "transaction",
@@ -270,6 +275,8 @@ impl WorkloadStep {
         "application",
         "own-chain-members-min",
         "default-counts",
+        "first-version",
+        "unindexed",
     ];
 }
 
@@ -278,6 +285,8 @@ impl std::fmt::Display for WorkloadStep {
         match self {
             Self::Finalize { .. } => f.write_str("finalize cluster version 2"),
             Self::Version3 { .. } => f.write_str("finalize cluster version 3"),
+            Self::FirstVersion(version) => write!(f, "begin at cluster version {version}"),
+            Self::Unindexed { until } => write!(f, "the disks have no index until {until} µs"),
             Self::Version4 { .. } => f.write_str("finalize cluster version 4"),
             Self::Scan(ScanPlan { via, limit, level, partition, prefix, .. }) => {
                 let mut scope = partition.map_or("all keys".to_owned(), |partition| format!("partition {partition}"));

@@ -73,10 +73,10 @@ fn operator_steps_round_trip_and_are_validated() {
 
 #[test]
 fn workload_steps_round_trip_and_are_validated() {
-    let finalize = r#"{"finalize":{"at":0}}"#;
+    let first_version = r#"{"first-version":2}"#;
     let scan = r#"{"scan":{"at":7,"via":["n3","n1"],"limit":2,"values":true,"level":"all","partition":15}}"#;
     let transaction = r#"{"transaction":{"of":1,"steps":[{"set":["absent","a#",{"for":5}]},"persist"],"watch":true}}"#;
-    let text = file(&[HEADER, CFG, scan, transaction, finalize]);
+    let text = file(&[HEADER, CFG, scan, transaction, first_version]);
     let trace = PlanTrace::read(&text).expect("the trace is valid");
     assert_eq!((trace.plan.steps().len(), trace.write().trim_end()), (3, &*text));
     assert_eq!((trace.plan.operator.len(), trace.plan.directives.len()), (0, 0));
@@ -84,6 +84,13 @@ fn workload_steps_round_trip_and_are_validated() {
         let error = PlanTrace::read(&file(&[HEADER, CFG, &scan.replace(from, to)])).expect_err("the scan is invalid");
         assert!(error.to_string().starts_with("line 3: scan."), "{error}");
     }
+}
+
+#[test]
+fn steps_that_finalize_versions_2_and_3_are_read_and_have_no_effect() {
+    let trace = PlanTrace::read(&file(&[HEADER, CFG, r#"{"finalize":{"at":0}}"#, r#"{"version3":{"at":9}}"#]));
+    assert_eq!(trace, PlanTrace::read(&file(&[HEADER, CFG])));
+    assert!(trace.is_ok());
 }
 
 /// Steps in another order than [`PlanTrace::write`] gives them. The second `gc` has no effect.

@@ -146,6 +146,7 @@ impl ClusterState {
         if version <= self.version() || version > ClusterVersion::LATEST {
             return Err(AmendmentError::Version(version));
         }
+        // Only a cluster that a program has bootstrapped with an earlier release can have used this id.
         let is_id_free =
             !self.bootstrap().has_member(Self::RESERVED_NODE) && self.member_row(Self::RESERVED_NODE).is_none();
         require(is_id_free, "cluster version 2 reserves node id 0, which this cluster has used")?;

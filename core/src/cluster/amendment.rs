@@ -104,7 +104,7 @@ impl fmt::Display for AmendmentError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stale => f.write_str("the members or the layout have changed since this change was planned"),
-            Self::NeedsUpgrade => f.write_str("this change needs cluster version 2; run quorate cluster upgrade first"),
+            Self::NeedsUpgrade => f.write_str("the cluster has not finalized its version yet; try again"),
             Self::Version(version) => {
                 write!(
                     f,

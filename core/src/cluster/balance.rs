@@ -6,9 +6,7 @@
 
 use super::move_slots::MoveSlots;
 use super::planner::Planner;
-use super::{
-    Change, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step,
-};
+use super::{Change, ClusterState, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step};
 use crate::types::config::Member;
 use crate::types::id::PartitionRef;
 use crate::types::id::{GroupId, NodeId};
@@ -39,8 +37,7 @@ pub(crate) fn sources_needed(keyspace: &Keyspace, replica_count: usize, in_sync_
 
 impl ClusterState {
     /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. A
-    /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
-    /// cluster. Only members that are up receive replicas.
+    /// member takes part in at most `moves_max` moves at a time. Only members that are up receive replicas.
     ///
     /// The moves to a target that `may_return` are kept, if requests can do without it.
     pub(crate) fn next_moves_with_grace(
@@ -60,13 +57,12 @@ impl ClusterState {
             return None;
         }
         let moving = self.rows.partitions.values().filter(|config| config.stage() == Stage::WriteBoth);
-        let (mut in_progress, mut aborts) = (0, Vec::new());
+        let mut aborts = Vec::new();
         let mut slots = MoveSlots::new(moves_max);
         for config in moving {
             // A move that is waiting for a source that is down does not count against the limit.
             let is_stalled = !self.has_sources_up(config, abandoned, &is_up);
             if !is_stalled {
-                in_progress += 1;
                 slots.take(config.replicas().replicas().map(|replica| replica.node));
             }
             // Abort a move whose target is gone, full or down, since quorums depend on it. Another target will be chosen.
@@ -95,15 +91,13 @@ impl ClusterState {
             aborts.truncate(moves_max);
             return Some(Change::Partitions(aborts));
         }
-        let is_per_node = self.version() > ClusterVersion::INITIAL;
-        let steps_max = if is_per_node { moves_max } else { moves_max.saturating_sub(in_progress) };
         let mut steps = Vec::new();
         for (group, _) in self.groups().filter(|_| !self.is_rebalancing_paused()) {
             Planner::new(self, group, &is_up)
                 .without(&to_restore)
                 .with_full_disks(full)
                 .with_slow_members(slow)
-                .plan(steps_max, &mut slots, &mut steps);
+                .plan(moves_max, &mut slots, &mut steps);
         }
         if !steps.is_empty() {
             return Some(Change::Partitions(steps));

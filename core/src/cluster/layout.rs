@@ -24,16 +24,14 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// The version of release 0.1.0, and of any node that names none.
+    /// The version of metadata in which none has been finalized.
     pub const INITIAL: Self = Self(1);
+    /// The lowest version at which a cluster serves. Every peer supports it, and every open disk allows its rows. Below it,
+    /// a node runs only identity, SWIM and Raft, and the leader finalizes it by itself.
+    pub const OLDEST_SERVED: Self = Self(3);
     /// The highest version that this build supports. Version 2 adds [`super::Amendment`], version 3 the messages and rows
     /// that keep regions available, and version 4 those that keep acknowledged writes under the default settings.
     pub const LATEST: Self = Self(4);
-
-    /// Returns version 2 if a value uses one of its features, and otherwise version 1.
-    pub(crate) const fn needed_if(uses_version_2: bool) -> Self {
-        if uses_version_2 { Self(2) } else { Self::INITIAL }
-    }
 }
 
 impl Default for ClusterVersion {
@@ -114,21 +112,7 @@ impl LayoutRow {
     }
 
     pub(crate) fn min_version(&self) -> ClusterVersion {
-        self.layout.version.max(ClusterVersion(2))
-    }
-
-    /// Returns the part of this row that a reader of cluster version 2 understands.
-    #[must_use]
-    pub fn as_version_2(&self) -> Self {
-        let version = self.layout.version.min(ClusterVersion(2));
-        let layout = Layout {
-            version,
-            region_synced: BTreeMap::new(),
-            chain_minimums: BTreeMap::new(),
-            count_origins: BTreeMap::new(),
-            ..(*self.layout).clone()
-        };
-        Self { epoch: self.epoch, layout: Box::new(layout) }
+        self.layout.version
     }
 }
 

@@ -5,11 +5,10 @@
 //! form, and resolves it against each replica set that it contacts.
 
 use super::ClusterState;
-use super::layout::ClusterVersion;
 use crate::types::keyspace::{Consistency, Keyspace, Levels, Need, Regional};
 use serde::{Deserialize, Serialize};
 
-/// The level of a forwarded write. From cluster version 2 on it can be symbolic, so that the delegate resolves it.
+/// The level of a forwarded write. It can be symbolic, so that the delegate resolves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ForwardedLevel {
     /// A number of replicas, or a regional level.
@@ -99,9 +98,8 @@ impl Scaling {
     }
 
     /// Returns the need to send with a forwarded write.
-    pub(crate) fn to_forwarded(self, need: Need, version: ClusterVersion) -> ForwardedLevel {
+    pub(crate) fn to_forwarded(self, need: Need) -> ForwardedLevel {
         match self {
-            _ if version == ClusterVersion::INITIAL => ForwardedLevel::Fixed(need),
             // A write uses the read quorum only if that is the larger one, and then the write quorum never grows.
             Self::Fixed | Self::DefaultRead(_) => ForwardedLevel::Fixed(need),
             Self::DefaultWrite(_) => ForwardedLevel::Default,

@@ -263,8 +263,12 @@ impl ClusterRow {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Layout(row) => row.min_version(),
-            Self::Partition(config) | Self::Learned(config) => config.min_version(),
-            Self::Member(_) | Self::Applied(_) | Self::Voters(_) | Self::Replaced(..) => ClusterVersion::INITIAL,
+            Self::Partition(_)
+            | Self::Learned(_)
+            | Self::Member(_)
+            | Self::Applied(_)
+            | Self::Voters(_)
+            | Self::Replaced(..) => ClusterVersion::OLDEST_SERVED,
         }
     }
 
@@ -364,7 +368,7 @@ impl ClusterState {
     /// The epoch of the bootstrap configuration.
     pub const BOOTSTRAP_EPOCH: Epoch = Epoch(1);
 
-    /// The id that no member of a cluster of version 2 can have.
+    /// The id that no member can have. The layout is stored in the place of its row.
     pub(crate) const RESERVED_NODE: NodeId = NodeId(0);
 
     /// Returns the metadata of a newly bootstrapped cluster.
@@ -402,6 +406,21 @@ impl ClusterState {
         if self.epoch() < applied.epoch {
             self.merge_row(ClusterRow::Applied(applied));
         }
+    }
+
+    /// Takes `version` as finalized since bootstrap, unless the log has finalized one; see
+    /// [`crate::Node::with_bootstrap_version`].
+    pub fn assume_finalized(&mut self, version: ClusterVersion) {
+        if self.version() == ClusterVersion::INITIAL && version > ClusterVersion::INITIAL {
+            // The stored form of a layout needs an epoch after bootstrap. The row of a change at that epoch still wins.
+            self.merge_row(Layout { version, ..self.layout().clone() }.into_row(Self::BOOTSTRAP_EPOCH.next()));
+        }
+    }
+
+    /// Returns whether the cluster version is one at which clients are served.
+    #[inline]
+    pub fn has_served_version(&self) -> bool {
+        self.version() >= ClusterVersion::OLDEST_SERVED
     }
 
     /// Returns the bootstrap configuration, which never changes and which peers compare.
@@ -671,15 +690,8 @@ impl ClusterState {
 
     /// Returns whether a partition configuration from a peer is valid for this cluster.
     pub(crate) fn accepts_config(&self, config: &PartitionConfig) -> bool {
-        let Some(group) = self.layout().groups.get(usize::from(config.group.0)) else { return false };
         // A peer may know of a resized partition before this node knows the new replica count.
-        let is_resizable = self.version() > ClusterVersion::INITIAL;
-        config.partition.0 < self.partitions()
-            && if is_resizable {
-                config.is_well_formed()
-            } else {
-                config.is_valid(group.n) && config.min_version() == ClusterVersion::INITIAL
-            }
+        self.has_partition(config.group, config.partition) && config.is_well_formed()
     }
 
     /// Returns whether rows from a peer are a complete snapshot of this cluster, up to the entry `applied`.

@@ -1,6 +1,6 @@
 //! The replica set of one partition: the replicas on both sides of a move, and which of them are in sync.
 
-use super::{ClusterState, ClusterVersion};
+use super::ClusterState;
 use crate::cluster::quorum::{Requirement, Tally, Target, Targets};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
@@ -59,11 +59,6 @@ impl PartitionConfig {
     /// Returns a borrowed view of the replicas.
     pub fn replicas(&self) -> Replicas<'_> {
         Replicas::of_slots(self.epoch, [&self.old, &self.new], self.gc_floor, self.recovered_at)
-    }
-
-    /// Returns the lowest cluster version that understands this configuration.
-    pub fn min_version(&self) -> ClusterVersion {
-        ClusterVersion::needed_if(self.gc_floor > Hlc::ZERO || self.recovered_at.is_some())
     }
 
     /// Replaces a node's lost or unusable replica with a new generation that is out of sync.

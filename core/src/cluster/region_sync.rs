@@ -5,7 +5,7 @@
 //! then counts toward `local_one`, `local_quorum` and `each_quorum`. It may be one of only two holders of such a write,
 //! so later rebuilds must read it too. `core/tests/models/region_sync.rs` checks this rule.
 //!
-//! State: the generation of each such replica, in the layout, from cluster version 3 on.
+//! State: the generation of each such replica, in the layout.
 
 use super::{ChangeError, ClusterRow, ClusterState, ClusterVersion, PartitionConfig, ReplicaSlot, Replicas, Stage};
 use crate::types::id::{Epoch, NodeId, PartitionRef};

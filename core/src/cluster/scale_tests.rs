@@ -18,7 +18,7 @@ fn forty_members(mode: Mode, quorums: [u8; 3]) -> ClusterState {
 }
 
 fn finalized(mut state: ClusterState) -> ClusterState {
-    let change = Change::amend(Amendment::Finalize { version: ClusterVersion(2) }, state.epoch());
+    let change = Change::amend(Amendment::Finalize { version: ClusterVersion::OLDEST_SERVED }, state.epoch());
     apply(&mut state, &change).unwrap();
     state
 }
@@ -37,10 +37,9 @@ fn admit_abroad(state: &mut ClusterState, id: u32) {
 }
 
 #[test]
-fn moves_are_limited_per_node_from_version_2() {
+fn moves_are_limited_per_node() {
     let mut state = forty_members(Mode::Lww, [3, 2, 2]);
     (41..=80).for_each(|id| apply(&mut state, &admit(id, 1)).unwrap());
-    assert_eq!(start_moves(&mut state), 4, "version 1 limits the whole cluster");
     let (mut state, mut waves) = (finalized(state), Vec::new());
     while let started @ 1.. = start_moves(&mut state) {
         waves.push(started);

@@ -224,7 +224,7 @@ fn learned_config_takes_effect_without_affecting_applied_changes() {
     for forged in [
         n(|config| config.group = GroupId(9)),
         n(|config| config.partition = PartitionId(99)),
-        n(|config| config.old.truncate(2)),
+        n(|config| config.old.clear()),
         n(|config| config.old[0] = config.old[1]),
         n(|config| config.old[0].generation = Epoch(900)),
         n(|config| config.epoch = ClusterState::BOOTSTRAP_EPOCH),

@@ -5,7 +5,7 @@
 //! keeps state between pages, so a cursor is valid on any node, and across restarts and partition moves.
 //!
 //! With strict quorums, a key that is present throughout a scan is listed exactly once, and a key that was deleted
-//! before it began is never listed. A scan is not a snapshot. It needs cluster version 2.
+//! before it began is never listed. A scan is not a snapshot.
 
 use crate::types::id::{GroupId, Key, PartitionId};
 use crate::types::version::{Hlc, Version};
@@ -70,8 +70,6 @@ pub struct ScanValue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScanError {
-    /// The cluster is at version 1.
-    NeedsUpgrade,
     /// The cursor is malformed, or names a partition that this cluster does not have or that the query excludes.
     InvalidCursor,
     /// The request failed like any read. The response's outcome has the reason.
@@ -201,7 +199,6 @@ impl ScanValue {
 impl fmt::Display for ScanError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NeedsUpgrade => "a cluster-wide scan needs cluster version 2; run `quorate cluster upgrade`",
             Self::InvalidCursor => {
                 "invalid cursor or partition; pass the cursor of the previous page unchanged, or 0 to start again"
             }

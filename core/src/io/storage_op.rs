@@ -2,7 +2,7 @@
 //!
 //! This module only defines the types; the store executes the operations.
 
-use crate::cluster::{ClusterRow, ClusterRows, ClusterVersion, Entry};
+use crate::cluster::{ClusterRow, ClusterRows, Entry};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Boot, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, PartitionRef, Term};
 use crate::types::non_empty::NonEmpty;
@@ -283,22 +283,6 @@ impl StepOutcome {
 }
 
 impl Step {
-    /// Returns the lowest cluster version that understands this step.
-    pub fn min_version(&self) -> ClusterVersion {
-        match self {
-            Self::Purge { .. } | Self::Backfill(_) => ClusterVersion(2),
-            Self::Fact(fact) => fact.min_version(),
-            Self::Merge { .. }
-            | Self::AssignDot { .. }
-            | Self::Put { .. }
-            | Self::Delete { .. }
-            | Self::DeleteRange { .. }
-            | Self::Expire { .. }
-            | Self::Settle { .. }
-            | Self::WriteOff(_) => ClusterVersion::INITIAL,
-        }
-    }
-
     /// Returns the row range that the step affects.
     pub fn range(&self) -> RowRange {
         match self {
@@ -478,23 +462,6 @@ impl Fact {
             Self::HintBytes { of, .. } => of.fact_key(b"room"),
             Self::HintsSince { replica, .. } => numbered(b"since", *replica),
         })
-    }
-
-    fn min_version(&self) -> ClusterVersion {
-        match self {
-            Self::Cluster(row) => row.min_version(),
-            Self::Entry { entry, .. } => entry.change.min_version(),
-            Self::UnconfirmedLineage(_) | Self::PeerPositions(_) => ClusterVersion(3),
-            Self::Identity(_)
-            | Self::Boot(_)
-            | Self::Leases(_)
-            | Self::Peer { .. }
-            | Self::Hints { .. }
-            | Self::Lineage(_)
-            | Self::Vote(_)
-            | Self::HintsSince { .. }
-            | Self::HintBytes { .. } => ClusterVersion::INITIAL,
-        }
     }
 
     /// Returns the row of a Raft log entry. The rows sort in log order.

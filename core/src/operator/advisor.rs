@@ -99,7 +99,7 @@ fn for_lost_members(survey: &Survey, down: &[&MemberReport]) -> Vec<Advice> {
     };
     let removable = down.iter().filter(|member| is_removable(member));
     let mut steps: Vec<Advice> = removable.map(|member| Advice::RemoveLost(member.name.clone())).collect();
-    if let Some(state) = survey.state.as_ref().filter(|state| state.version() > ClusterVersion::INITIAL) {
+    if let Some(state) = &survey.state {
         let amendments = shrink::amendments(state, &down.iter().map(|member| member.id).collect::<Vec<NodeId>>());
         if steps.len() < down.len() && !amendments.is_empty() {
             let commands = shrink::command_lines(state, &amendments, |id| survey.name_of(id));

@@ -1,8 +1,8 @@
 //! Evidence that a peer serves, for a tool that cannot ask that peer itself.
 //!
 //! A connection proves nothing: a node that waits for admission or for a majority is connected too. But a boot
-//! introduces itself with the log position that it started from, and advertises a higher one only once it serves. That
-//! also holds for release 0.1.0. A node serves until it stops or is fenced, and both close its connections.
+//! introduces itself with the log position that it started from, and advertises a higher one only once it serves.
+//! A node serves until it stops or is fenced, and both close its connections.
 //!
 //! Limit: the position rises with the first storage operation after the node has begun to serve. A node that has joined
 //! records its peers at once, but one that has restarted in an idle cluster may take until the next request.

@@ -19,7 +19,7 @@ pub fn id_to_offer(name: &str, first_unused: NodeId, waiting: &[(NodeId, &str)])
 }
 
 /// Returns the id with which the node `name` asks to join: that of the member with this name, or else the offered one.
-/// Ids of other members are skipped, because a seed of release 0.1.0 offers that of the member that it admitted last.
+/// Ids of other members are skipped, because a member list that was saved from a seed of release 0.1.0 may offer one.
 pub fn id_to_join_with(name: &str, offered: NodeId, members: &[(NodeId, &str)]) -> NodeId {
     own_or_free_id(name, offered, members)
 }

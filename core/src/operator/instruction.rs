@@ -125,8 +125,12 @@ impl NodeView {
     pub fn decide(&self, instruction: &Instruction) -> Result<Action, Refusal> {
         let is_allowed = match instruction {
             Instruction::Rejoin(_) => true,
-            // A restarted node waits for a majority of the members, but forced recovery must work without one.
-            Instruction::VoteAlone if self.standing == IdentityStatus::Returning => true,
+            // Such a node waits for a majority, but forced recovery must work without one.
+            Instruction::VoteAlone
+                if matches!(self.standing, IdentityStatus::Returning | IdentityStatus::Finalizing) =>
+            {
+                true
+            }
             _ => self.standing == IdentityStatus::Member,
         };
         if !is_allowed {

@@ -28,7 +28,7 @@ pub struct Survey {
     pub newcomers: Vec<Newcomer>,
     /// The number of partitions in which some keyspace has no quorum.
     pub partitions_without_quorum: u64,
-    /// The metadata at `epoch`; see [`Self::set_state`]. Release 0.1.0 does not report it.
+    /// The metadata at `epoch`; see [`Self::set_state`].
     pub state: Option<ClusterState>,
 }
 
@@ -55,8 +55,8 @@ pub struct MemberReport {
     pub is_lost: bool,
     /// The number of partitions of which it holds a replica in any group.
     pub partitions: u64,
-    /// The number of its replicas that are not in sync. Release 0.1.0 does not report it.
-    pub rebuilding: Option<u64>,
+    /// The number of its replicas that are not in sync.
+    pub rebuilding: u64,
     /// The member's own report, if it answered.
     pub node: Option<NodeReport>,
 }
@@ -117,7 +117,8 @@ pub struct NodeReport {
 pub enum Condition {
     /// It waits for the other initial members.
     Bootstrapping,
-    /// It has restarted and waits for its peers. A node on an empty disk is also in this condition for a moment.
+    /// It waits for its peers after a restart, or for the leader to finalize the cluster version. A node on an empty
+    /// disk is also in this condition for a moment.
     Starting,
     /// It serves requests.
     Serving,
@@ -193,7 +194,7 @@ impl Survey {
             member.is_voter = state.as_voter(member.id).is_some_and(|voter| state.voters().contains(&voter));
             (member.is_leaving, member.is_lost) = (state.is_leaving(member.id), state.is_lost(member.id));
             member.partitions = held.get(&member.id).map_or(0, |partitions| partitions.len() as u64);
-            member.rebuilding = Some(rebuilding);
+            member.rebuilding = rebuilding;
             if let Some(node) = member.node.as_mut().filter(|_| member.name == self.seen_by) {
                 (node.epoch, node.rebuilding) = (state.epoch(), rebuilding);
             }
@@ -369,14 +370,14 @@ impl MemberReport {
 
     /// Returns the number of its replicas that it or the reporting node considers out of sync.
     pub(super) fn out_of_sync(&self) -> u64 {
-        self.rebuilding.max(self.node.as_ref().map(|node| node.rebuilding)).unwrap_or_default()
+        self.rebuilding.max(self.node.as_ref().map_or(0, |node| node.rebuilding))
     }
 }
 
 impl NodeReport {
-    /// Creates the report of a node that knows no leader and supports only the initial cluster version.
+    /// Creates the report of a node that knows no leader and supports only the oldest served cluster version.
     pub fn new(condition: Condition, epoch: Epoch) -> Self {
-        let (supported_version, disk_version) = (ClusterVersion::INITIAL, ClusterVersion::INITIAL);
+        let (supported_version, disk_version) = (ClusterVersion::OLDEST_SERVED, ClusterVersion::OLDEST_SERVED);
         Self {
             condition,
             epoch,
@@ -406,7 +407,7 @@ impl From<IdentityStatus> for Condition {
     fn from(status: IdentityStatus) -> Self {
         match status {
             IdentityStatus::Bootstrapping => Self::Bootstrapping,
-            IdentityStatus::Starting | IdentityStatus::Returning => Self::Starting,
+            IdentityStatus::Starting | IdentityStatus::Returning | IdentityStatus::Finalizing => Self::Starting,
             IdentityStatus::Member => Self::Serving,
             IdentityStatus::Joining => Self::Joining,
             IdentityStatus::Blank(_) => Self::Refused,

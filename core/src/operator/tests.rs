@@ -25,6 +25,10 @@ fn initial_cluster(size: u32) -> ClusterState {
     )
 }
 
+fn oldest_served_cluster(size: u32) -> ClusterState {
+    amend(&initial_cluster(size), Amendment::Finalize { version: ClusterVersion::OLDEST_SERVED })
+}
+
 fn cluster(size: u32) -> ClusterState {
     amend(&initial_cluster(size), Amendment::Finalize { version: ClusterVersion::LATEST })
 }
@@ -208,7 +212,7 @@ fn member_of_another_history_is_reported_as_a_separate_cluster() {
 
 #[test]
 fn upgrade_finalizes_only_after_every_disk_is_raised() {
-    let (state, version) = (initial_cluster(3), ClusterVersion::LATEST);
+    let (state, version) = (oldest_served_cluster(3), ClusterVersion::LATEST);
     let start = || Run::new(Command::Upgrade(version));
     assert_eq!(start().poll(&survey(&state, &[3])), Outcome::Refused(Refusal::MemberUnavailable("n3".into())));
     let (mut run, mut all_up) = (start(), survey(&state, &[]));
@@ -224,7 +228,7 @@ fn upgrade_finalizes_only_after_every_disk_is_raised() {
 
 #[test]
 fn add_waits_briefly_for_a_new_cluster_to_finalize_its_version() {
-    let mut new_cluster = survey(&initial_cluster(3), &[]);
+    let mut new_cluster = survey(&oldest_served_cluster(3), &[]);
     (0..3).for_each(|at| node(&mut new_cluster, at).disk_version = ClusterVersion::LATEST);
     let admission = [Instruction::AdmitNew("n4".into())];
 
@@ -233,7 +237,7 @@ fn add_waits_briefly_for_a_new_cluster_to_finalize_its_version() {
         assert_eq!(run.instructions(&new_cluster), []);
         assert_eq!(run.instructions(&next), admission);
     }
-    assert_eq!(Run::new(Command::Add("n4".into())).instructions(&survey(&initial_cluster(3), &[])), admission);
+    assert_eq!(Run::new(Command::Add("n4".into())).instructions(&survey(&oldest_served_cluster(3), &[])), admission);
 }
 
 #[test]

@@ -1,11 +1,12 @@
-//! Index backfill: has the store index each of this node's partitions in the background, from cluster version 2 on.
+//! Index backfill: has the store index each of this node's partitions in the background.
 //!
 //! The store does the work and keeps the cursor (see `storage::store::index_update`). This module finds the partitions
 //! without a complete index, and paces the steps. It checks a partition after a restart, when the partition arrives on
-//! this node, and after a write-off, which discards the index.
+//! this node, and after a write-off, which discards the index. A disk of cluster version 1 has data without any index.
 //!
 //! State: the partitions to check, and the one being checked or indexed.
 
+use crate::cluster::ClusterVersion;
 use crate::io::storage_op::{Backfill, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::storage::store::{header_scan, is_index_complete};
@@ -68,7 +69,8 @@ impl IndexBackfill {
 
     fn check_next(&mut self, cx: &mut Context<'_>) {
         if !self.is_started {
-            if !cx.shared.uses_indexes() {
+            // Only a recorded node serves at this version, which had no index.
+            if cx.shared.cluster.version() == ClusterVersion::INITIAL {
                 return;
             }
             self.is_started = true;

@@ -3,8 +3,8 @@
 //! The new replicas have all the data by then, or the move would not have completed. Pending hints for the partition
 //! are replayed first, because key-only hints refer to this copy.
 //!
-//! From cluster version 2 on, the deletion is paced like a rebuild: after each chunk the node pauses, so that deleting
-//! takes `Config::refill_share` of the time.
+//! The deletion is paced like a rebuild: after each chunk the node pauses, so that deleting takes
+//! `Config::refill_share` of the time.
 //!
 //! A leaving member proposes its own removal once it has nothing left. Only it knows which writes it holds as a
 //! fallback for unreachable replicas, and it may have the only copy of them. A member that will not come back is not
@@ -13,8 +13,8 @@
 //! State: the partitions still to be deleted, and the deletion in flight. After a restart, every changed partition that
 //! this node does not replicate is cleared again; clearing an empty one costs almost nothing.
 
-use crate::cluster::{Change, ClusterVersion};
-use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::cluster::Change;
+use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::CleanupTimer;
 use crate::state::context::{Context, NodeState};
 use crate::types::chain_update::update_range;
@@ -35,12 +35,12 @@ pub(crate) struct Cleanup {
     deletion: Deletion,
 }
 
-/// The deletion of one partition. Node recordings of release 0.1.0 contain the first two variants.
+/// The deletion of one partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 enum Deletion {
     #[default]
     Idle,
-    /// A chunk is in flight, and the next one follows at once.
+    /// A chunk is in flight in a node that was recorded at cluster version 1.
     Unpaced(StoreToken, PartitionRef),
     /// A chunk has been in flight since this time.
     Paced(StoreToken, PartitionRef, Instant),
@@ -131,9 +131,7 @@ impl Cleanup {
         // Range deletions do not update the Merkle hashes, so the partition must be scanned again.
         cx.shared.merkle.invalidate(partition);
         let is_first = after.is_none();
-        let is_paced = cx.shared.cluster.version() > ClusterVersion::INITIAL;
-        let chunk_bytes =
-            if is_paced { cx.shared.config.limits.chunk_bytes(Limit::CleanupBytes, !is_first) } else { SCAN_BYTES_MAX };
+        let chunk_bytes = cx.shared.config.limits.chunk_bytes(Limit::CleanupBytes, !is_first);
         let clear = |range, after, bytes_max| Step::DeleteRange { range, after, bytes_max };
         let mut steps = NonEmpty::one(clear(RowRange::data(partition.group, partition.id), after, chunk_bytes));
         if with_log {
@@ -145,11 +143,7 @@ impl Cleanup {
             ));
         }
         let token = cx.store(Owner::Cleanup, StoreOp::Apply { steps });
-        self.deletion = if is_paced {
-            Deletion::Paced(token, partition, cx.instant())
-        } else {
-            Deletion::Unpaced(token, partition)
-        };
+        self.deletion = Deletion::Paced(token, partition, cx.instant());
         cx.shared.clearing = Some(partition);
     }
 

@@ -12,9 +12,8 @@
 //! | coordinator | forwards its writes, and none is forwarded to it | fails what needs a newer configuration |
 //! | host | not ready; `can-stop` does not count on it | stores no write, as far as the status is concerned |
 //!
-//! Limits: the reports need cluster version 3. An idle node writes nothing, so it notices a hung disk only with its next write.
+//! Limit: an idle node writes nothing, so it notices a hung disk only with its next write.
 
-use crate::cluster::ClusterVersion;
 use crate::io::message::{Body, DiskHealth, DiskMessage};
 use crate::state::context::{Context, NodeState};
 use crate::state::faulty_disks::check_interval;
@@ -109,7 +108,7 @@ fn measure(cx: &mut Context<'_>) {
 /// Reports a bad disk to all peers, and a normal one to those that have a slow one.
 fn send_reports(cx: &mut Context<'_>, is_serving: bool) {
     let disks = &cx.shared.faulty_disks;
-    let Some(health) = disks.local.filter(|_| cx.shared.cluster.version() >= ClusterVersion(3)) else { return };
+    let Some(health) = disks.local else { return };
     let is_normal = matches!(health, DiskHealth::Normal(_));
     let is_told = |peer: &NodeId| !is_normal || matches!(disks.report_of(*peer), Some(DiskHealth::Slow(_)));
     let peers: Vec<NodeId> = cx.shared.disk_report_targets(is_serving).into_iter().filter(is_told).collect();

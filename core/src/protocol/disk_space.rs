@@ -1,4 +1,4 @@
-//! Reports of a full disk: from cluster version 3 on, a member that cannot store values tells all others.
+//! Reports of a full disk: a member that cannot store values tells all others.
 //!
 //! | reader | effect |
 //! |---|---|
@@ -8,7 +8,6 @@
 //!
 //! The host reports the local disk. A report is repeated every probe interval, and expires if it is not.
 
-use crate::cluster::ClusterVersion;
 use crate::io::message::{Body, DiskMessage};
 use crate::state::context::Context;
 use crate::types::id::NodeId;
@@ -28,10 +27,8 @@ pub(crate) fn on_report(cx: &mut Context<'_>, member: NodeId, is_full: bool) {
 /// Records the state of the local disk, and tells the peers.
 pub(crate) fn on_local_state(cx: &mut Context<'_>, is_full: bool, is_serving: bool) {
     on_report(cx, cx.shared.me, is_full);
-    if cx.shared.cluster.version() >= ClusterVersion(3) {
-        let peers = cx.shared.disk_report_targets(is_serving);
-        peers.into_iter().for_each(|peer| cx.send(peer, Body::Disk(DiskMessage::Space { is_full, health: None })));
-    }
+    let peers = cx.shared.disk_report_targets(is_serving);
+    peers.into_iter().for_each(|peer| cx.send(peer, Body::Disk(DiskMessage::Space { is_full, health: None })));
 }
 
 /// Repeats this node's report if that is due, and drops those that have expired.

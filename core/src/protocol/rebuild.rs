@@ -12,7 +12,7 @@
 //! copy. When enough sources have finished, the replica proposes [`Step::Count`] to mark itself in sync, and repeats
 //! the proposal until it commits.
 //!
-//! From cluster version 2 on, `stream` first copies a partition in bulk, and the sources then send only what differs.
+//! `stream` first copies a partition in bulk, and the sources then send only what differs.
 //!
 //! While a source in another region is down, the replica can count toward regional levels (`cluster/region_sync.rs`).
 //!

@@ -11,7 +11,6 @@
 //!
 //! State: the damaged keys, and the one attempt in progress. After a restart the host reports the keys again.
 
-use crate::cluster::ClusterVersion;
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, Sender};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
@@ -199,7 +198,7 @@ impl ValueRepair {
     }
 
     fn ask_next(&mut self, cx: &mut Context<'_>, attempt: Attempt, is_serving: bool) {
-        if !is_serving || cx.shared.cluster.version() == ClusterVersion::INITIAL {
+        if !is_serving {
             return self.wait_for_own_replica(cx, attempt);
         }
         match attempt.sources.last() {

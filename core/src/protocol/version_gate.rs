@@ -7,7 +7,7 @@
 //! State: the version of the disk, which the host reports, and the highest version that was dropped.
 
 use crate::cluster::{Change, ClusterState, ClusterVersion};
-use crate::io::message::{Body, ChainMessage, ConfigLogMessage};
+use crate::io::message::{Body, ConfigLogMessage};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -18,7 +18,8 @@ pub(crate) struct VersionGate {
 
 impl VersionGate {
     pub(crate) fn recover(cluster: &ClusterState) -> Self {
-        Self { disk: cluster.version(), wanted: cluster.version() }
+        let version = cluster.version().max(ClusterVersion::OLDEST_SERVED);
+        Self { disk: version, wanted: version }
     }
 
     pub(crate) fn disk_version(self) -> ClusterVersion {
@@ -33,37 +34,20 @@ impl VersionGate {
         self.disk = self.disk.max(version);
     }
 
-    /// Returns whether a peer's message may be handled.
-    pub(crate) fn admits(&mut self, message: &ConfigLogMessage) -> bool {
-        let version = message.min_version();
-        // A proposal proves nothing about the cluster, so it must not end the possibility of a rollback.
-        if !matches!(message, ConfigLogMessage::Propose { .. }) {
-            self.wanted = self.wanted.max(version);
+    /// Returns whether a peer's message may be handled. Any may lead to a row of its version.
+    pub(crate) fn admits(&mut self, body: &Body) -> bool {
+        match body {
+            _ if self.disk >= ClusterVersion::LATEST => true,
+            // A proposal proves nothing about the cluster, so it must not end the possibility of a rollback.
+            Body::ConfigLog(ConfigLogMessage::Propose { change, .. }) => change.min_version() <= self.disk,
+            _ => self.admits_version(body.min_version()),
         }
-        version <= self.disk
     }
 
-    /// Returns whether a message of another protocol may be handled. From version 3 on, any may lead to a row of its version.
-    pub(crate) fn admits_other(&mut self, body: &Body) -> bool {
-        if self.disk >= ClusterVersion::LATEST || matches!(body, Body::ConfigLog(_) | Body::Chain(_)) {
-            return true;
-        }
-        let version = body.min_version();
-        version < ClusterVersion(3) || self.admits_version(version)
-    }
-
-    /// Returns whether a chain message may be handled. Handling one of version 2 can store a value with a TTL.
-    pub(crate) fn admits_chain(&mut self, message: &ChainMessage) -> bool {
-        // An answer stores nothing.
-        if self.disk >= ClusterVersion::LATEST || matches!(message, ChainMessage::Answer { .. }) {
-            return true;
-        }
-        self.admits_version(message.min_version())
-    }
-
-    fn admits_version(&mut self, version: ClusterVersion) -> bool {
+    pub(crate) fn admits_version(&mut self, version: ClusterVersion) -> bool {
         self.wanted = self.wanted.max(version);
-        version <= self.disk
+        // The disk of a recorded node can be older.
+        version <= self.disk.max(ClusterVersion::OLDEST_SERVED)
     }
 
     /// Returns whether the host's proposal may be sent. Only a valid finalization may exceed the cluster version.

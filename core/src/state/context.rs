@@ -1,6 +1,6 @@
 //! Node state shared by all protocols, and the [`Context`] through which they access it and emit effects.
 
-use crate::cluster::{ClusterState, ClusterVersion, PartitionConfig};
+use crate::cluster::{ClusterState, PartitionConfig};
 use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
 use crate::io::message::{Body, Message, ReplicaRequest, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
@@ -100,6 +100,8 @@ pub(crate) struct NodeState {
     /// The keys whose stored value awaits `protocol/value_repair.rs`.
     pub(crate) damaged_values: BTreeSet<(PartitionRef, Key)>,
     pub(crate) value_waits: super::value_waits::ValueWaits,
+    /// False only in a node that release 0.5.0 or an earlier one has recorded, which served at every cluster version.
+    pub(crate) needs_served_version: bool,
     /// When this node last coordinated or served a client's request.
     pub(crate) last_request_at: Option<Instant>,
     /// The members whose disk is broken, this node included; see [`FaultyDisks::broken`].
@@ -146,15 +148,15 @@ impl NodeState {
         self.cluster.region(node) == self.cluster.region(self.me)
     }
 
-    /// Returns whether the cluster version allows partitions to be indexed.
-    pub(crate) fn uses_indexes(&self) -> bool {
-        self.cluster.version() > ClusterVersion::INITIAL
+    /// Returns whether this node may not serve before the leader has finalized a later cluster version.
+    pub(crate) fn awaits_finalization(&self) -> bool {
+        self.needs_served_version && !self.cluster.has_served_version()
     }
 
     /// Returns whether a rebuild must wait for a partition's Merkle hashes. Without them, the sources would send
     /// everything that has just been streamed.
     pub(crate) fn awaits_hashes(&self, partition: PartitionRef) -> bool {
-        self.uses_indexes() && self.merkle.needs_scan(partition)
+        self.merkle.needs_scan(partition)
     }
 
     /// Returns the generation of the local replica if it is new, and may have kept values whose tombstones are purged.
@@ -287,7 +289,7 @@ impl Context<'_> {
 
     /// Sets the timer of `protocol/disk_health.rs`, unless it is set.
     pub(crate) fn schedule_disk_check(&mut self) {
-        if !self.shared.timers.is_set(Timer::DiskHealth) && self.shared.cluster.version() >= ClusterVersion(3) {
+        if !self.shared.timers.is_set(Timer::DiskHealth) {
             self.shared
                 .timers
                 .set(Timer::DiskHealth, self.now.monotonic + faulty_disks::check_interval(&self.shared.config));

@@ -10,8 +10,7 @@
 //!
 //! Settings are compared in the introduction that starts every boot: the low half of the boot nonce is a hash of its
 //! high half and the two settings. A node handles messages only from boots that it has accepted, so the result is never
-//! stale. This needs no new message, which release 0.1.0 would reject; a peer of that release counts as having other
-//! settings.
+//! stale.
 //!
 //! The state is volatile. After a restart a node assumes that leases under its current settings are outstanding. A host
 //! that changes the settings must first wait for [`Config::lease_horizon`] of the old ones.

@@ -79,7 +79,7 @@ pub struct Config {
     pub lease: Duration,
     /// Number of Raft voters, if the cluster has that many members. An odd number from 1 to 9; default 5.
     pub voters_max: u8,
-    /// Maximum number of concurrent moves that a member takes part in; at cluster version 1, of the whole cluster.
+    /// Maximum number of concurrent moves that a member takes part in.
     /// 0 disables moves. At most 256;
     /// default 32.
     pub moves_max: u16,
@@ -327,9 +327,9 @@ impl BootstrapConfig {
     /// Validates the arguments and builds a bootstrap configuration.
     ///
     /// # Errors
-    /// [`ConfigError`] names the problem: no members or duplicate members; a partition count that is not a power of two
-    /// from 4 to 16,384; `rf` outside `1..=members`; no keyspaces or duplicate prefixes; a violation of
-    /// `1 <= R, W <= N <= rf`; or more replicas in a region than it has members.
+    /// [`ConfigError`] names the problem: no members, duplicate members or a member with id 0; a partition count that
+    /// is not a power of two from 4 to 16,384; `rf` outside `1..=members`; no keyspaces or duplicate prefixes; a
+    /// violation of `1 <= R, W <= N <= rf`; or more replicas in a region than it has members.
     pub fn checked(
         cluster: ClusterId,
         mut members: Vec<Member>,
@@ -343,6 +343,9 @@ impl BootstrapConfig {
         }
         if members.array_windows().any(|[a, b]| a.id == b.id) {
             return Err(ConfigError::Repeated { field: "member id" });
+        }
+        if members[0].id == NodeId(0) {
+            return Err(ConfigError::OutOfRange { field: "member id", range: "1 or more" });
         }
         if !partitions.is_power_of_two() || !(4..=16_384).contains(&partitions) {
             return Err(ConfigError::OutOfRange { field: "partitions", range: "a power of two from 4 to 16,384" });

@@ -3,8 +3,6 @@
 //! Evaluation is a pure function of an *observation*: the key's state, the head's wall clock and its size limit. The
 //! head replies with the observation, and the caller evaluates the operations again to get the result of each. A reply
 //! therefore holds one value, however many operations there are.
-//!
-//! A transaction needs cluster version 2, unless a plain [`Attempt`] expresses it.
 
 use super::chain_position::ChainPosition;
 use super::chain_update::{Attempt, Condition, Edit};

@@ -1,4 +1,4 @@
-//! Batch frames: many small replica requests and replies under one header and checksum, from cluster version 2 on.
+//! Batch frames: many small replica requests and replies under one header and checksum.
 //!
 //! The payload is a sequence of entries. Each starts with its tag, and all numbers are little-endian:
 //!

@@ -138,7 +138,7 @@ impl Hello {
         self.encode_with_extension(names, Vec::new())
     }
 
-    /// Like [`Self::encode_with`], with an extension in a format that the host defines. Release 0.1.0 ignores it.
+    /// Like [`Self::encode_with`], with an extension in a format that the host defines.
     pub fn encode_with_extension(&self, names: &Names, extension: Vec<u8>) -> Bytes {
         let Self { from, to, bootstrap, .. } = *self;
         let (cluster_name, node_name) = (truncate_name(&names.cluster), truncate_name(&names.node));

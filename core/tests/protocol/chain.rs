@@ -8,6 +8,7 @@ use quorate_core::IdentityStatus;
 use quorate_core::cluster::{Change, ClusterState, Stage};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::io::message::Body;
 use quorate_core::types::chain_update::{Attempt, Condition, Edit};
 use quorate_core::types::config::{Config, Member};
 use quorate_core::types::id::{GroupId, NodeId, PartitionId};
@@ -92,14 +93,11 @@ fn exactly_one_concurrent_compare_and_set_wins() {
 }
 
 #[test]
-fn unsupported_chain_requests_are_rejected() {
+fn conditional_write_outside_a_chain_is_rejected() {
     let mut cluster = TestCluster::with_raft(3);
     cluster.run_for(Duration::from_secs(1));
     let non_chain_request = KeyRequest { key: key("k"), ..attempt(Condition::Absent, Edit::Delete) };
-    let refused = |cluster: &mut TestCluster, request| cluster.execute(1, request).unwrap().outcome;
-    assert_eq!(refused(&mut cluster, non_chain_request), Outcome::Refused(RequestRefusal::NotAChain));
-    let expire = super::harness::expire(KEY, None);
-    assert_eq!(refused(&mut cluster, expire), Outcome::Refused(RequestRefusal::NoExpiry));
+    assert_eq!(cluster.execute(1, non_chain_request).unwrap().outcome, Outcome::Refused(RequestRefusal::NotAChain));
 }
 
 #[test]
@@ -243,6 +241,7 @@ fn any_member_resumes_after_whole_chain_crashes() {
 fn write_to_resumed_member(chain_members_min: u8) -> Outcome {
     let mut cluster = TestCluster::with(5, Config { chain_members_min, ..Config::default() });
     cluster.run_for(Duration::from_secs(1));
+    cluster.record_chain_minimum();
     let chain = serving(&cluster, 1);
     let outside: Vec<u32> = (1..=5).filter(|id| !chain.contains(id)).collect();
     cluster.put(outside[0], KEY, "kept");
@@ -279,7 +278,8 @@ fn duplicate_update_causes_no_retransmission() {
     let write = |cluster: &mut TestCluster, text| {
         cluster.submit(head, put(KEY, text));
         cluster.deliver_between(head, head);
-        cluster.take_in_flight(head, next)
+        let sent = cluster.take_in_flight(head, next).into_iter();
+        sent.filter(|message| !matches!(message.body, Body::Overlap(_))).collect::<Vec<_>>()
     };
     let first = write(&mut cluster, "one");
     let second = write(&mut cluster, "two");
@@ -302,7 +302,9 @@ fn duplicate_update_causes_no_retransmission() {
 #[test]
 fn slow_member_is_removed_temporarily() {
     for at in 1..3 {
-        let mut cluster = TestCluster::with_raft(3);
+        // A disk that stalls for a whole request timeout would be excluded as broken.
+        let config = Config { request_timeout: Duration::from_secs(10), ..Config::default() };
+        let mut cluster = TestCluster::with(3, config);
         cluster.run_for(Duration::from_secs(1));
         let chain = serving(&cluster, 1);
         let (head, slow) = (chain[0], chain[at]);
@@ -326,7 +328,8 @@ fn slow_member_is_removed_temporarily() {
 /// be the only member left, so its next pause would block all clients.
 #[test]
 fn paused_head_removes_no_members() {
-    let mut cluster = TestCluster::with_raft(3);
+    // A disk that stalls for a whole request timeout would be reported as broken.
+    let mut cluster = TestCluster::with(3, Config { request_timeout: Duration::from_secs(10), ..Config::default() });
     cluster.run_for(Duration::from_secs(1));
     let chain = serving(&cluster, 1);
     cluster.hosts.get_mut(&chain[1]).unwrap().is_storage_stalled = true;

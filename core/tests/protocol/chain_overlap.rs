@@ -1,7 +1,8 @@
 //! Overlapped syncs: members store an update while the head does, and drop it if the head loses it.
 
-use super::chain_regions::{KEY, bootstrapped, complete, exclude, finalized, increment, serving, short_timeouts};
+use super::chain_regions::{KEY, bootstrapped, complete, exclude, increment, running, serving, short_timeouts};
 use super::harness::{TestCluster, get, put, value};
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::message::Body;
 use quorate_core::types::chain_update::Update;
@@ -12,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns a cluster and the members of the key's chain.
 fn chain() -> (TestCluster, [u32; 3]) {
-    let cluster = finalized("aaa", 3, short_timeouts());
+    let cluster = running("aaa", 3, short_timeouts());
     let members = serving(&cluster, 1).try_into().unwrap();
     (cluster, members)
 }
@@ -74,9 +75,9 @@ fn write_waits_for_each_disk_but_not_for_one_after_another() {
 }
 
 #[test]
-fn nothing_is_sent_early_across_regions_before_version_3_or_for_a_large_value() {
-    let (large, old) = ("v".repeat(5_000), bootstrapped("aaa", 3, short_timeouts()));
-    for (mut cluster, value) in [(finalized("abc", 3, short_timeouts()), "v"), (old, "v"), (chain().0, &large)] {
+fn nothing_is_sent_early_across_regions_or_for_a_large_value() {
+    let large = "v".repeat(5_000);
+    for (mut cluster, value) in [(running("abc", 3, short_timeouts()), "v"), (chain().0, &large)] {
         let members = serving(&cluster, 1);
         stall(&mut cluster, members[0]);
         let call = cluster.submit(members[0], put(KEY, value));
@@ -89,8 +90,11 @@ fn nothing_is_sent_early_across_regions_before_version_3_or_for_a_large_value() 
 
 #[test]
 fn updates_that_the_head_lost_are_replaced_on_running_and_restarted_members() {
-    for restarted in [&[][..], &[1], &[2], &[2, 1]] {
-        let (mut cluster, members) = chain();
+    // At version 4, a restarted successor keeps them; see the next test.
+    for (version, restarted) in [(3, &[][..]), (3, &[1]), (3, &[2]), (3, &[2, 1]), (4, &[]), (4, &[2])] {
+        let mut cluster = bootstrapped("aaa", 3, short_timeouts(), ClusterVersion(version));
+        cluster.run_for(SECOND);
+        let members = serving(&cluster, 1).try_into().unwrap();
         lose_updates(&mut cluster, members);
         restarted.iter().for_each(|at| restart(&mut cluster, members[*at]));
         cluster.run_for(Duration::from_millis(200));
@@ -99,6 +103,21 @@ fn updates_that_the_head_lost_are_replaced_on_running_and_restarted_members() {
             assert_eq!((stored_updates(&cluster, id), read(&mut cluster, id)), (1, "new".into()), "{restarted:?}");
         }
         assert_eq!(serving(&cluster, 1), members);
+    }
+}
+
+#[test]
+fn head_leaves_if_a_restarted_successor_has_the_updates_that_it_lost() {
+    for restarted in [&[1][..], &[2, 1]] {
+        let (mut cluster, members) = chain();
+        lose_updates(&mut cluster, members);
+        restarted.iter().for_each(|at| restart(&mut cluster, members[*at]));
+        cluster.run_for(Duration::from_secs(3));
+
+        // The successor cannot tell them from acknowledged ones.
+        let serving = serving(&cluster, 1);
+        assert_eq!((serving[0], serving.len()), (members[1], 3), "{restarted:?}");
+        assert_eq!(members.map(|id| read(&mut cluster, id)), ["8"; 3], "{restarted:?}");
     }
 }
 

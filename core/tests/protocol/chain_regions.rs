@@ -5,7 +5,6 @@ use std::assert_matches;
 use super::harness::{TestCluster, get, key, put, value};
 use super::online_changes::amend;
 use bytes::Bytes;
-use quorate_core::Input;
 use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::input::{Command, KeyRequest};
@@ -19,27 +18,21 @@ use quorate_core::types::time::Duration;
 pub(super) const KEY: &str = "k";
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Creates a cluster with one node for each letter of `regions`, and chains of `n` members.
-pub(super) fn bootstrapped(regions: &str, n: u8, config: Config) -> TestCluster {
+/// Creates a cluster with one node for each letter of `regions`, and chains of `n` members. It has no leader yet.
+pub(super) fn bootstrapped(regions: &str, n: u8, config: Config, version: ClusterVersion) -> TestCluster {
     let member = |(id, region): (u32, char)| Member { region: region.into(), ..Member::new(NodeId(id), "z", "r") };
     let members = (1..).zip(regions.chars()).map(member).collect();
     let chains = Keyspace::new(Bytes::new(), Mode::Chain, [n, n / 2 + 1, n / 2 + 1]);
     let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 4, n, vec![chains]).unwrap();
-    let mut cluster = TestCluster::from_bootstrap_config(bootstrap, config);
+    let mut cluster = TestCluster::starting_at(bootstrap, config, version);
     cluster.settle();
-    cluster.run_for(Duration::from_secs(4));
     cluster
 }
 
-fn finalize(cluster: &mut TestCluster) {
-    cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(3))));
-    amend(cluster, Amendment::Finalize { version: ClusterVersion(3) });
-    assert_eq!(state(cluster, 1).version(), ClusterVersion(3));
-}
-
-pub(super) fn finalized(regions: &str, n: u8, config: Config) -> TestCluster {
-    let mut cluster = bootstrapped(regions, n, config);
-    finalize(&mut cluster);
+/// Like [`bootstrapped`] at the latest version, and runs until a leader has ordered the chains.
+pub(super) fn running(regions: &str, n: u8, config: Config) -> TestCluster {
+    let mut cluster = bootstrapped(regions, n, config, ClusterVersion::LATEST);
+    cluster.run_for(Duration::from_secs(4));
     cluster
 }
 
@@ -98,24 +91,19 @@ pub(super) fn exclude(cluster: &mut TestCluster, node: u32) {
 
 #[test]
 fn slow_links_cause_no_exclusion_and_no_resend() {
-    for is_finalized in [false, true] {
-        let mut cluster = bootstrapped("abc", 3, short_timeouts());
-        if is_finalized {
-            finalize(&mut cluster);
-        }
-        set_round_trip(&mut cluster, 260);
-        let (epoch, tail) = (state(&cluster, 1).epoch(), serving(&cluster, 1)[2]);
-        cluster.delivered.clear();
-        assert_eq!(complete(&mut cluster, tail, put(KEY, "v")), Outcome::Stored);
-        cluster.run_for(SECOND);
-        assert_eq!((delivered(&cluster, ChainKind::Order), delivered(&cluster, ChainKind::Append)), (1, 2));
-        assert_eq!(state(&cluster, 1).epoch(), epoch);
-    }
+    let mut cluster = running("abc", 3, short_timeouts());
+    set_round_trip(&mut cluster, 260);
+    let (epoch, tail) = (state(&cluster, 1).epoch(), serving(&cluster, 1)[2]);
+    cluster.delivered.clear();
+    assert_eq!(complete(&mut cluster, tail, put(KEY, "v")), Outcome::Stored);
+    cluster.run_for(SECOND);
+    assert_eq!((delivered(&cluster, ChainKind::Order), delivered(&cluster, ChainKind::Append)), (1, 2));
+    assert_eq!(state(&cluster, 1).epoch(), epoch);
 }
 
 #[test]
 fn large_update_in_transit_is_not_resent() {
-    let mut cluster = finalized("abc", 3, short_timeouts());
+    let mut cluster = running("abc", 3, short_timeouts());
     let chain = serving(&cluster, 1);
     cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Append { .. })));
     let call = cluster.submit(chain[0], put(KEY, &"v".repeat(1 << 20)));
@@ -127,7 +115,7 @@ fn large_update_in_transit_is_not_resent() {
 
 #[test]
 fn silent_successor_is_probed_although_the_bytes_in_transit_have_gone() {
-    let mut cluster = finalized("abc", 3, short_timeouts());
+    let mut cluster = running("abc", 3, short_timeouts());
     let chain = serving(&cluster, 1);
     let head_of = |name: &String| {
         let place = state(&cluster, 1).locate(&key(name)).unwrap();
@@ -148,7 +136,7 @@ fn silent_successor_is_probed_although_the_bytes_in_transit_have_gone() {
 
 #[test]
 fn lost_update_is_resent_across_regions() {
-    let mut cluster = finalized("abc", 3, server_defaults(true));
+    let mut cluster = running("abc", 3, server_defaults(true));
     let chain = serving(&cluster, 1);
     let call = cluster.submit(chain[0], put(KEY, "v"));
     cluster.drop_in_flight();
@@ -158,7 +146,7 @@ fn lost_update_is_resent_across_regions() {
 
 #[test]
 fn slow_local_write_does_not_count_against_the_successor() {
-    let mut cluster = finalized("abc", 3, short_timeouts());
+    let mut cluster = running("abc", 3, short_timeouts());
     set_round_trip(&mut cluster, 100);
     let chain = serving(&cluster, 1);
     cluster.hosts.get_mut(&chain[0]).unwrap().is_storage_stalled = true;
@@ -172,7 +160,7 @@ fn slow_local_write_does_not_count_against_the_successor() {
 
 #[test]
 fn join_across_regions_takes_few_round_trips() {
-    let mut cluster = finalized("abc", 3, server_defaults(true));
+    let mut cluster = running("abc", 3, server_defaults(true));
     let chain = serving(&cluster, 1);
     cluster.crash(chain[2]);
     chain[..2].iter().for_each(|id| cluster.lose_connection(*id, chain[2]));
@@ -196,7 +184,7 @@ fn chain_survives_any_cut_link() {
         if from == to || is_symmetric && from > to {
             continue;
         }
-        let mut cluster = finalized("abc", 3, short_timeouts());
+        let mut cluster = running("abc", 3, short_timeouts());
         for (from, to) in [(from, to), (to, from)].into_iter().take(1 + usize::from(is_symmetric)) {
             cluster.block(from, to);
             cluster.lose_connection(to, from);
@@ -222,7 +210,7 @@ fn chain_survives_any_cut_link() {
 
 #[test]
 fn node_cut_off_from_a_sole_member_uses_a_relay() {
-    let mut cluster = finalized("abc", 1, short_timeouts());
+    let mut cluster = running("abc", 1, short_timeouts());
     let head = serving(&cluster, 1)[0];
     let outside = head % 3 + 1;
     // The transport does not notice.
@@ -235,7 +223,7 @@ fn node_cut_off_from_a_sole_member_uses_a_relay() {
 
 #[test]
 fn first_write_across_a_cut_link_to_a_local_head_is_relayed_in_time() {
-    let mut cluster = finalized("aaabbbccc", 3, server_defaults(true));
+    let mut cluster = running("aaabbbccc", 3, server_defaults(true));
     set_round_trip(&mut cluster, 300);
     let head = serving(&cluster, 1)[0];
     let neighbour = if head.is_multiple_of(3) { head - 1 } else { head + 1 };
@@ -245,7 +233,7 @@ fn first_write_across_a_cut_link_to_a_local_head_is_relayed_in_time() {
 
 #[test]
 fn member_that_is_excluded_after_each_join_backs_off() {
-    let mut cluster = finalized("abc", 3, short_timeouts());
+    let mut cluster = running("abc", 3, short_timeouts());
     let tail = serving(&cluster, 1)[2];
     let mut absences = Vec::new();
     for _ in 0..5 {
@@ -265,11 +253,11 @@ fn member_that_is_excluded_after_each_join_backs_off() {
 
 #[test]
 fn members_of_a_region_become_adjacent() {
-    let mut cluster = bootstrapped("abcabc", 6, short_timeouts());
+    let mut cluster = bootstrapped("abcabc", 6, short_timeouts(), ClusterVersion::LATEST);
     let head = serving(&cluster, 1)[0];
     assert!(crossings(&cluster) > 2, "the bootstrap order is frozen");
-    cluster.put(1, KEY, "v");
-    finalize(&mut cluster);
+    assert_eq!(complete(&mut cluster, 1, put(KEY, "v")), Outcome::Stored);
+    cluster.run_for(Duration::from_secs(4));
     assert_eq!((crossings(&cluster), serving(&cluster, 1)[0]), (2, head));
 
     // It returns as the tail, apart from its neighbour.
@@ -283,14 +271,18 @@ fn members_of_a_region_become_adjacent() {
 
 #[test]
 fn order_changes_only_while_all_histories_are_equal() {
-    let mut cluster = bootstrapped("abab", 4, server_defaults(true));
+    let mut cluster = running("abab", 4, server_defaults(true));
+    // The head returns as the tail, apart from its neighbour, and stays there while the rebalancer is paused.
+    amend(&mut cluster, Amendment::Pause);
+    let head = serving(&cluster, 1)[0];
+    exclude(&mut cluster, head);
+    cluster.run_until(|cluster| serving(cluster, 1).last() == Some(&head));
     let before = serving(&cluster, 1);
+
     // Only the head has this update, and it does not take its successor for silent.
     cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Append { .. })));
     let first = cluster.submit(before[0], put(KEY, "first"));
-    cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(3))));
-    let finalization = Amendment::Finalize { version: ClusterVersion(3) };
-    cluster.propose(1, &Change::amend(finalization, state(&cluster, 1).epoch()));
+    cluster.propose(1, &Change::amend(Amendment::Resume, state(&cluster, 1).epoch()));
     cluster.run_for(Duration::from_millis(1_200));
     assert_eq!(serving(&cluster, 1), before);
 

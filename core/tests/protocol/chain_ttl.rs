@@ -3,11 +3,11 @@
 use std::assert_matches;
 
 use super::harness::{TestCluster, expire, get, key, put, value, with_ttl};
-use super::online_changes::finalized;
 use bytes::Bytes;
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_core::io::input::{Command, KeyRequest, Lifetime};
 use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::config::Config;
 use quorate_core::types::operation::{Operation, OperationError, Ttl};
 use quorate_core::types::time::Duration;
 use quorate_core::types::transaction::Transaction;
@@ -50,7 +50,7 @@ fn is_deleted_on(cluster: &TestCluster, id: u32) -> bool {
 
 #[test]
 fn lock_is_refused_until_its_ttl_has_passed() {
-    let mut cluster = finalized(4);
+    let mut cluster = TestCluster::with_leader(4);
     let mut token = None;
     for owner in ["a", "b"] {
         let acquired = run(&mut cluster, 1, lock(owner, 5));
@@ -66,15 +66,8 @@ fn lock_is_refused_until_its_ttl_has_passed() {
 }
 
 #[test]
-fn ttl_is_refused_before_the_cluster_is_upgraded() {
-    let mut cluster = TestCluster::with_raft(3);
-    cluster.run_for(Duration::from_secs(1));
-    assert_eq!(run(&mut cluster, 1, lock("a", 5)).outcome, Outcome::Refused(RequestRefusal::NoExpiry));
-}
-
-#[test]
 fn increment_keeps_the_ttl_and_put_clears_it() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     let ttl = Duration::from_secs(60);
     assert_eq!(run(&mut cluster, 1, expire(KEY, Some(ttl))).outcome, Outcome::Missing);
     cluster.put(1, KEY, "1");
@@ -91,7 +84,7 @@ fn increment_keeps_the_ttl_and_put_clears_it() {
 
 #[test]
 fn untouched_value_is_swept_after_a_restart_of_all_nodes() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     // First with the update still in the log, then with it in the data rows.
     for before_restart in [Duration::ZERO, Duration::from_secs(2)] {
         assert_eq!(run(&mut cluster, 1, lock("a", 10)).outcome, Outcome::Stored);
@@ -108,7 +101,7 @@ fn untouched_value_is_swept_after_a_restart_of_all_nodes() {
 #[test]
 fn lag_ends_on_a_member_that_was_down_when_its_value_expired() {
     for id in 1..=3 {
-        let mut cluster = finalized(3);
+        let mut cluster = TestCluster::with_leader(3);
         run(&mut cluster, 1, lock("a", 3));
         cluster.run_for(Duration::from_secs(2));
         exclude(&mut cluster, id);
@@ -122,7 +115,7 @@ fn lag_ends_on_a_member_that_was_down_when_its_value_expired() {
 
 #[test]
 fn new_head_waits_for_the_drift_bound_and_then_sweeps() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     let [head, next, _] = chain(&cluster, 1)[..] else { panic!("the chain has three members") };
     run(&mut cluster, head, lock("a", 10));
     exclude(&mut cluster, head);
@@ -134,7 +127,7 @@ fn new_head_waits_for_the_drift_bound_and_then_sweeps() {
 
 #[test]
 fn rejoining_member_receives_the_expiry_time() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     let [head, _, tail] = chain(&cluster, 1)[..] else { panic!("the chain has three members") };
     exclude(&mut cluster, tail);
     run(&mut cluster, head, lock("a", 60));
@@ -146,8 +139,21 @@ fn rejoining_member_receives_the_expiry_time() {
 }
 
 #[test]
+fn head_whose_clock_is_ahead_rejoins_as_the_tail() {
+    let mut cluster = TestCluster::with_leader(3);
+    let [head, next, tail] = chain(&cluster, 1)[..] else { panic!("all three members are serving") };
+    cluster.set_wall_clock_offsets(&[head], HOUR_MICROS);
+
+    assert_eq!(chain(&cluster, next), [next, tail, head]);
+    assert_eq!(run(&mut cluster, head, lock("a", 5)).outcome, Outcome::Stored);
+    assert_eq!(cluster.get(next, KEY).ttl, Some(Duration::from_secs(5)));
+}
+
+#[test]
 fn clock_that_is_ahead_expires_nothing() {
-    let mut cluster = finalized(3);
+    // The chain cannot spare its head, which would otherwise leave.
+    let mut cluster = TestCluster::with(3, Config { chain_members_min: 3, ..Config::default() });
+    cluster.run_for(Duration::from_secs(1));
     let members = chain(&cluster, 1);
     run(&mut cluster, 1, lock("a", 600));
     for &id in &members {
@@ -163,7 +169,7 @@ fn clock_that_is_ahead_expires_nothing() {
 
 #[test]
 fn transaction_is_one_update_and_honours_the_watched_version() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     let watched = cluster.put(1, KEY, "1").version;
     let operations = vec![add(1), Operation::AddDecimal(Bytes::from("0.5")), add(1), Operation::Read];
     let transaction = Transaction::new(operations).watching(watched).with_results();

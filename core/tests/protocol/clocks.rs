@@ -1,10 +1,11 @@
 //! Clock fault tests: no acknowledged write stays invisible, and writes resume automatically once the clocks are
 //! corrected.
 
-use super::harness::{TestCluster, get, put, value, with_context, with_version};
+use super::harness::{TestCluster, get, put, scripted_config, value, with_context, with_version};
 use quorate_core::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::{Input, KeyRequest};
 use quorate_core::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
+use quorate_core::types::config::Config;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::Duration;
@@ -233,11 +234,12 @@ fn write_at_consistency_one_replaces_a_future_value_on_its_replica() {
 
 #[test]
 fn write_that_waits_for_a_slow_lease_gets_the_timestamp_of_its_arrival() {
-    let mut cluster = TestCluster::new(3);
+    // A disk that stalls for a whole request timeout would be reported as broken, and the write forwarded.
+    let mut cluster = TestCluster::with(3, Config { request_timeout: Duration::from_secs(20), ..scripted_config() });
     cluster.run_for(SECOND);
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
     let arrival = Hlc::of_wall_clock(cluster.wall_clock(1));
-    let call = cluster.submit(1, KeyRequest { timeout: Some(Duration::from_secs(20)), ..put("k", "first") });
+    let call = cluster.submit(1, put("k", "first"));
     cluster.run_for(Duration::from_secs(3));
     // This moves the clock of node 1 beyond the bound too.
     assert_eq!(cluster.put(2, "other", "second").outcome, Outcome::Stored);

@@ -2,9 +2,9 @@
 //! node it is retried, and no other write is acknowledged under that ID.
 
 use super::harness::{TestCluster, delete, get, key, put, value, with_request_id, with_ttl};
-use super::online_changes::{finalized, restart_all};
+use super::online_changes::{amend, restart_all};
 use bytes::Bytes;
-use quorate_core::cluster::{Change, PartitionChange, Step as ClusterStep};
+use quorate_core::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step as ClusterStep};
 use quorate_core::io::effect::{Outcome, RequestRefusal};
 use quorate_core::io::input::{Command, KeyRequest, Lifetime};
 use quorate_core::io::message::{Body, ChainMessage};
@@ -17,7 +17,7 @@ use quorate_core::types::keyspace::{Consistency, Mode};
 use quorate_core::types::limits::{Limit, Limits};
 use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::time::Duration;
-use quorate_core::wire;
+use quorate_core::{Input, wire};
 
 const KEY: &str = "cas/k";
 /// Two keys of one partition.
@@ -64,8 +64,9 @@ fn strip_fingerprints(cluster: &mut TestCluster, keeps_stubs: bool) {
     restart_all(cluster);
 }
 
-fn started() -> TestCluster {
-    let mut cluster = TestCluster::with_raft(3);
+/// Returns a cluster whose results have no hash of their request.
+fn at_version_3() -> TestCluster {
+    let mut cluster = TestCluster::at_version(3, Config::default(), ClusterVersion(3));
     cluster.run_for(Duration::from_secs(1));
     cluster
 }
@@ -78,7 +79,7 @@ fn ask(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> Outcome {
 
 #[test]
 fn retry_on_any_node_returns_original_result() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     for on in [1, 2, 3, 1] {
         assert_eq!(cluster.execute(on, add(1, 1)).unwrap().outcome, Outcome::Stored);
     }
@@ -93,7 +94,7 @@ fn retry_on_any_node_returns_original_result() {
 
 #[test]
 fn deduplication_survives_failover_and_restart() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     assert_eq!(cluster.execute(1, add(1, 1)).unwrap().outcome, Outcome::Stored);
     for victim in 1..=3 {
         cluster.crash(victim);
@@ -122,7 +123,7 @@ fn deduplication_survives_failover_and_restart() {
 
 #[test]
 fn retry_of_evicted_request_is_not_executed() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     for sequence in 1..=RESULTS_MAX as u64 + 1 {
         assert_eq!(cluster.execute(1, add(1, sequence)).unwrap().outcome, Outcome::Stored);
     }
@@ -168,7 +169,7 @@ fn head_whose_table_lags_does_not_apply_what_an_earlier_head_has_refused() {
 
 #[test]
 fn unregistered_client_id_is_rejected() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     let unregistered = KeyRequest { id: OperationId::checked(Bytes::from_static(b"me"), 1), ..put(KEY, "v") };
     let refused = Outcome::Refused(RequestRefusal::NotRegistered);
     assert_eq!(cluster.execute(1, unregistered).unwrap().outcome, refused);
@@ -177,7 +178,7 @@ fn unregistered_client_id_is_rejected() {
 
 #[test]
 fn id_reused_for_another_write_is_refused() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     let expiring = |value| with_ttl(put(A, value), Lifetime::For(Duration::from_secs(900)));
     let writes = [put(A, "v"), put(B, "v"), put(A, "w"), put(A, ""), expiring("v"), delete(A), delete(B)];
     for (sequence, first) in (1..).zip(&writes) {
@@ -199,7 +200,7 @@ fn id_reused_for_another_write_is_refused() {
 
 #[test]
 fn id_reused_for_another_edit_is_refused_by_every_head() {
-    let mut cluster = super::region_faults::finalized(TestCluster::with_raft(3));
+    let mut cluster = TestCluster::with_leader(3);
     let edit = |then| named(1, KeyRequest { command: Command::Attempt(Attempt::unconditional(then)), ..get(KEY) });
     assert_eq!(ask(&mut cluster, 1, edit(Edit::Add(5))), Outcome::Stored);
     // Each node fails in turn, and rejoins.
@@ -221,10 +222,11 @@ fn id_reused_for_another_edit_is_refused_by_every_head() {
 
 #[test]
 fn addition_from_before_version_4_is_not_taken_for_any_other() {
-    let mut cluster = started();
+    let mut cluster = at_version_3();
     assert_eq!(ask(&mut cluster, 1, add(1, 1)), Outcome::Stored);
     assert_eq!(ask(&mut cluster, 1, named(2, put(A, "v"))), Outcome::Stored);
-    let mut cluster = super::region_faults::finalized(cluster);
+    (1..=3).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(4))));
+    amend(&mut cluster, Amendment::Finalize { version: ClusterVersion(4) });
     assert_eq!(ask(&mut cluster, 2, add(1, 1)), FORGOTTEN);
     assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
     assert_eq!(value(&cluster.get(1, KEY)), "1");
@@ -232,7 +234,7 @@ fn addition_from_before_version_4_is_not_taken_for_any_other() {
 
 #[test]
 fn id_of_a_failed_condition_is_refused_for_another_write() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     let failing = |k| named(1, swap(k, Condition::Present, "v"));
     for on in 1..=3 {
         assert_eq!(ask(&mut cluster, on, failing(A)), Outcome::Unmet { held: None });
@@ -246,14 +248,14 @@ fn reused_id_is_an_error_through_a_node_outside_the_chain() {
     let mut cluster = TestCluster::one_partition(Mode::Chain, false);
     let [.., outsider] = cluster.roles();
     assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
-    assert_eq!(ask(&mut cluster, outsider, named(1, put(B, "v"))), Outcome::Unknown);
+    assert_eq!(ask(&mut cluster, outsider, named(1, put(B, "v"))), REUSED);
     assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
     assert_eq!(value(&cluster.get(outsider, B)), "(missing)");
 }
 
 #[test]
-fn reused_id_is_named_to_a_node_outside_the_chain_from_version_3_on() {
-    let mut cluster = super::region_faults::finalized(TestCluster::with_raft(4));
+fn reused_id_is_named_to_a_node_outside_the_chain() {
+    let mut cluster = TestCluster::with_leader(4);
     let outsider = (1..=4).find(|id| !cluster.replicas(A).contains(id)).unwrap();
     assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
     cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Answer { .. })));
@@ -267,7 +269,7 @@ fn reused_id_is_named_to_a_node_outside_the_chain_from_version_3_on() {
 
 #[test]
 fn id_taken_while_a_write_waits_for_its_read_is_not_used_twice() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     let head = cluster.replicas(A)[0];
     cluster.hosts.get_mut(&head).unwrap().is_storage_stalled = true;
     let waiting = cluster.submit(head, named(1, swap(A, Condition::Absent, "v")));
@@ -310,16 +312,15 @@ fn reuse_is_told_from_a_retry_after_restarts_and_by_a_head_that_joined_later() {
 #[test]
 fn result_without_a_fingerprint_is_verified_by_its_stub_or_the_record() {
     for keeps_stubs in [true, false] {
-        let mut cluster = started();
+        let mut cluster = at_version_3();
         assert_eq!(ask(&mut cluster, 1, named(1, put(A, "overwritten"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 1, named(2, put(A, "v"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 1, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
         strip_fingerprints(&mut cluster, keeps_stubs);
-        // Below cluster version 3, only a stub lets the coordinator name the cause of a refusal.
-        let (retried, reused) = if keeps_stubs { (Outcome::Stored, REUSED) } else { (FORGOTTEN, Outcome::Unknown) };
+        let retried = if keeps_stubs { Outcome::Stored } else { FORGOTTEN };
         assert_eq!(ask(&mut cluster, 2, named(1, put(A, "overwritten"))), retried);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
-        assert_eq!(ask(&mut cluster, 2, named(2, put(A, "w"))), reused);
+        assert_eq!(ask(&mut cluster, 2, named(2, put(A, "w"))), REUSED);
         assert_eq!(ask(&mut cluster, 2, named(2, put(B, "v"))), if keeps_stubs { REUSED } else { FORGOTTEN });
         assert_eq!(ask(&mut cluster, 2, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
         assert_eq!(ask(&mut cluster, 2, named(3, put(B, "v"))), REUSED);
@@ -329,7 +330,7 @@ fn result_without_a_fingerprint_is_verified_by_its_stub_or_the_record() {
 
 #[test]
 fn client_id_from_a_future_boot_is_rejected() {
-    let mut cluster = started();
+    let mut cluster = TestCluster::with_leader(3);
     let issuer = cluster.hosts[&1].node.sender().unwrap();
     for on in 1..=3 {
         for (ahead, expected) in [(0, Outcome::Stored), (1, Outcome::Refused(RequestRefusal::NotRegistered))] {

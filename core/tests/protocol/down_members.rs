@@ -2,7 +2,7 @@
 
 use super::chain;
 use super::harness::{TestCluster, get, key, put, value};
-use super::region_faults::{finalized, replace_disk, run};
+use super::region_faults::{replace_disk, run, started};
 use bytes::Bytes;
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Replicas, Stage, Step};
 use quorate_core::io::effect::Outcome;
@@ -43,7 +43,7 @@ impl Scene {
         let members = (1..=5).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 8, 3, keyspaces).unwrap();
         let config = Config { down_after: DOWN_AFTER, ..config };
-        let cluster = finalized(TestCluster::from_bootstrap_config(bootstrap, config));
+        let cluster = started(TestCluster::from_bootstrap_config(bootstrap, config));
         let replicas = cluster.replicas(KEYS[0]);
         let spares = (1..=5).filter(|id| !replicas.contains(id)).collect();
         Self { cluster, down: replicas[0], second: replicas[1], third: replicas[2], spares }

@@ -5,31 +5,26 @@ use std::assert_matches;
 use super::harness::{TestCluster, delete, get, put, value};
 use super::online_changes::amend;
 use quorate_core::Input;
-use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_core::cluster::Amendment;
 use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_core::io::input::KeyRequest;
-use quorate_core::types::config::{BootstrapConfig, Config, Member, server_defaults};
+use quorate_core::types::config::{BootstrapConfig, Member, server_defaults};
 use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::Duration;
 
 const KEYS: [&str; 4] = ["lww/k", "sib/k", "reg/k", "cas/k"];
 
-fn cluster(size: u32, version: u32) -> TestCluster {
+fn cluster(size: u32) -> TestCluster {
     let n = size.min(3) as u8;
     let members = (1..=size).map(|id| Member::new(NodeId(id), "z", "r")).collect();
     let keyspace = |(key, mode): (&'static str, Mode)| Keyspace::new(key[..4].into(), mode, [n, n / 2 + 1, n / 2 + 1]);
     let modes = [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain];
     let keyspaces = KEYS.into_iter().zip(modes).map(keyspace).collect();
     let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 8, n, keyspaces).unwrap();
-    // Below version 3, members do not report their full disks, so those that have left a chain do not count for a delete.
-    let config = Config { chain_members_min: if version < 3 { 1 } else { 2 }, ..server_defaults(false) };
-    let mut cluster = TestCluster::from_bootstrap_config(bootstrap, config);
+    let mut cluster = TestCluster::from_bootstrap_config(bootstrap, server_defaults(false));
     cluster.settle();
     cluster.run_for(Duration::from_secs(2));
-    let version = ClusterVersion(version as _);
-    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(version)));
-    amend(&mut cluster, Amendment::Finalize { version });
     for key in KEYS {
         assert_eq!(complete(&mut cluster, put(key, "old")).outcome, Outcome::Stored);
     }
@@ -53,7 +48,7 @@ fn set_full(cluster: &mut TestCluster, ids: &[u32], is_full: bool) {
 #[test]
 fn full_disks_refuse_values_and_serve_reads_and_deletes() {
     for size in [1, 3] {
-        let mut cluster = cluster(size, 3);
+        let mut cluster = cluster(size);
         let all = cluster.ids();
         for _ in 0..2 {
             set_full(&mut cluster, &all, true);
@@ -73,8 +68,8 @@ fn full_disks_refuse_values_and_serve_reads_and_deletes() {
 
 #[test]
 fn value_that_a_chain_has_failed_to_store_does_not_block_deletes() {
-    for (size, version) in [(1, 3), (3, 3), (3, 2)] {
-        let mut cluster = cluster(size, version);
+    for size in [1, 3] {
+        let mut cluster = cluster(size);
         cluster.hosts.values_mut().for_each(|host| host.is_full = true);
         let call = cluster.submit(1, put("cas/k", "new"));
         let all = cluster.ids();
@@ -88,7 +83,7 @@ fn value_that_a_chain_has_failed_to_store_does_not_block_deletes() {
 
 #[test]
 fn key_whose_last_write_reached_one_replica_is_still_read() {
-    let mut cluster = cluster(3, 3);
+    let mut cluster = cluster(3);
     [2, 3].iter().for_each(|id| cluster.hosts.get_mut(id).unwrap().is_full = true);
     for key in ["lww/k", "reg/k"] {
         assert_eq!(complete(&mut cluster, put(key, "new")).outcome, Outcome::Unknown);
@@ -98,7 +93,7 @@ fn key_whose_last_write_reached_one_replica_is_still_read() {
 
 #[test]
 fn excluded_replica_frees_deleted_keys_and_rejoins_when_it_has_space() {
-    let mut cluster = cluster(3, 3);
+    let mut cluster = cluster(3);
     set_full(&mut cluster, &[3], true);
     assert_eq!(complete(&mut cluster, put("cas/{cas/k}", "v")).outcome, Outcome::Stored);
     assert_eq!(complete(&mut cluster, put("cas/k", "new")).outcome, Outcome::Stored);
@@ -116,7 +111,7 @@ fn excluded_replica_frees_deleted_keys_and_rejoins_when_it_has_space() {
 #[ignore = "slow"]
 fn any_member_is_drained_while_one_is_full_and_out_of_its_chains() {
     for drained in [5, 4] {
-        let mut cluster = cluster(5, 3);
+        let mut cluster = cluster(5);
         set_full(&mut cluster, &[5], true);
         let keys: Vec<String> = (0..24).map(|number| format!("cas/{number}")).collect();
         for key in &keys {
@@ -132,7 +127,7 @@ fn any_member_is_drained_while_one_is_full_and_out_of_its_chains() {
 
 #[test]
 fn report_expires_when_its_sender_stops() {
-    let mut cluster = cluster(3, 3);
+    let mut cluster = cluster(3);
     set_full(&mut cluster, &[3], true);
     cluster.run_for(Duration::from_secs(10));
     assert_eq!(cluster.hosts[&1].node.full_disks(), [NodeId(3)]);
@@ -143,7 +138,7 @@ fn report_expires_when_its_sender_stops() {
 
 #[test]
 fn read_expires_with_its_request() {
-    let mut cluster = cluster(3, 3);
+    let mut cluster = cluster(3);
     cluster.hosts.get_mut(&2).unwrap().is_storage_stalled = true;
     cluster.submit(1, get("lww/k"));
     cluster.run_for(Duration::from_secs(1));

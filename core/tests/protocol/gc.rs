@@ -2,7 +2,7 @@
 
 use super::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
 use super::one_partition::BATCH_BYTES;
-use super::online_changes::{addition, amend, finalized, restart_all};
+use super::online_changes::{addition, amend, restart_all};
 use quorate_core::cluster::{Change, PartitionChange, Step as Move};
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::io::input::{Command, KeyRequest, Lifetime};
@@ -86,7 +86,7 @@ fn sloppy_with_tombstone(k: &str) -> (TestCluster, Record) {
 
 #[test]
 fn tombstones_and_expired_values_are_purged_after_the_delay_in_every_mode() {
-    let mut cluster = finalized(4);
+    let mut cluster = TestCluster::with_leader(4);
     let prefixes = ["", "reg/", "sib/", "any/", "anysib/", "cas/"];
     enable_gc(&mut cluster);
     for round in 1..=2 {
@@ -525,7 +525,7 @@ fn read_forgets_the_replies_from_before_a_fence() {
 #[test]
 fn versions_of_a_purged_key_keep_rising_in_new_keyspaces() {
     for (prefix, mode) in [("cas/", Mode::Chain), ("reg/", Mode::Register), ("", Mode::Lww)] {
-        let (mut cluster, k) = (finalized(4), format!("{prefix}a/b/k"));
+        let (mut cluster, k) = (TestCluster::with_leader(4), format!("{prefix}a/b/k"));
         call(&mut cluster, 1, put(&k, "v"));
         for nested in ["a/", "a/b/"] {
             let deleted = call(&mut cluster, 1, delete(&k)).version;
@@ -697,7 +697,7 @@ fn watch_of_a_missing_key_survives_the_purge_of_earlier_deletes() {
 
 #[test]
 fn watch_of_a_missing_key_is_not_compared_with_the_chain_of_a_new_keyspace() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     let k = "cas/new/{p}k";
     (0..20).for_each(|_| drop(call(&mut cluster, 1, put("cas/{p}other", "v"))));
     let transaction = watch(&mut cluster, 1, k);

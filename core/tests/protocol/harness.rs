@@ -2,16 +2,18 @@
 //!
 //! This is not the simulator: it has no randomness and no disk model, and time advances only on request. Storage
 //! operations become durable immediately unless the test stalls them. A crash discards stalled operations.
+//!
+//! A cluster starts at the latest cluster version, unless the test names another.
 
 use super::blob_tree::{BlobTree, Blobs};
 use bytes::Bytes;
-use quorate_core::cluster::{Change, ClusterState, PartitionConfig};
+use quorate_core::cluster::{Change, ClusterState, ClusterVersion, PartitionConfig, chain_minimum_change};
 use quorate_core::io::effect::{ClientResponse, Notice, Outcome};
 use quorate_core::io::input::Request;
 use quorate_core::io::input::{Command, KeyRequest, Lifetime};
 use quorate_core::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
 use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{self, MapTree, Tree};
+use quorate_core::storage::store::{self, MapTree, Tree, TreeBatch};
 use quorate_core::types::chain_update::Update;
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
@@ -98,6 +100,8 @@ pub(crate) struct TestCluster {
     pub(crate) hosts: BTreeMap<u32, Host>,
     pub(crate) bootstrap: BootstrapConfig,
     config: Config,
+    /// The version that every node starts from. With [`ClusterVersion::INITIAL`], only the Raft log finalizes one.
+    pub(crate) bootstrap_version: ClusterVersion,
     now: Instant,
     in_flight: VecDeque<(u32, u32, Message)>,
     /// The time that a message takes from one region to another.
@@ -140,7 +144,7 @@ impl TestCluster {
     }
 
     pub(crate) fn with(n: u32, config: Config) -> Self {
-        let mut cluster = Self::starting_with(n, config);
+        let mut cluster = Self::from_bootstrap_config(Self::default_bootstrap(n), config);
         cluster.settle();
         for host in cluster.hosts.values() {
             assert_eq!(host.node.standing(), IdentityStatus::Member);
@@ -153,11 +157,25 @@ impl TestCluster {
         Self::with(n, Config::default())
     }
 
-    pub(crate) fn starting(n: u32) -> Self {
-        Self::starting_with(n, scripted_config())
+    /// Like [`Self::with_raft`], and runs until there is a leader.
+    pub(crate) fn with_leader(n: u32) -> Self {
+        let mut cluster = Self::with_raft(n);
+        cluster.run_for(Duration::from_secs(1));
+        cluster
     }
 
-    fn starting_with(n: u32, config: Config) -> Self {
+    /// Like [`Self::with`], at an earlier cluster version.
+    pub(crate) fn at_version(n: u32, config: Config, version: ClusterVersion) -> Self {
+        let mut cluster = Self::starting_at(Self::default_bootstrap(n), config, version);
+        cluster.settle();
+        cluster
+    }
+
+    pub(crate) fn starting(n: u32) -> Self {
+        Self::from_bootstrap_config(Self::default_bootstrap(n), scripted_config())
+    }
+
+    fn default_bootstrap(n: u32) -> BootstrapConfig {
         let members = (1..=n).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let copies = n.min(3) as u8;
         let keyspace = |prefix: &'static str, mode| {
@@ -172,10 +190,7 @@ impl TestCluster {
             sloppy("anysib/", Mode::Siblings),
             keyspace("cas/", Mode::Chain),
         ];
-        Self::from_bootstrap_config(
-            BootstrapConfig::checked(ClusterId(7), members, 16, copies, keyspaces).unwrap(),
-            config,
-        )
+        BootstrapConfig::checked(ClusterId(7), members, 16, copies, keyspaces).unwrap()
     }
 
     /// Creates a three-node Raft cluster with 256 chain partitions.
@@ -223,14 +238,19 @@ impl TestCluster {
     }
 
     pub(crate) fn from_bootstrap_config(bootstrap: BootstrapConfig, config: Config) -> Self {
+        Self::starting_at(bootstrap, config, ClusterVersion::LATEST)
+    }
+
+    pub(crate) fn starting_at(bootstrap: BootstrapConfig, config: Config, bootstrap_version: ClusterVersion) -> Self {
         let config = config.checked().unwrap();
         let new_node = |id: u32| Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), 40 + u64::from(id));
         let ids = bootstrap.members().iter().map(|member| member.id.0);
-        let hosts = ids.map(|id| (id, Host::new(new_node(id)))).collect();
+        let hosts = ids.map(|id| (id, Host::new(new_node(id).with_bootstrap_version(bootstrap_version)))).collect();
         Self {
             hosts,
             bootstrap,
             config,
+            bootstrap_version,
             now: Instant::ZERO,
             in_flight: VecDeque::new(),
             remote_latency: Duration::ZERO,
@@ -445,7 +465,7 @@ impl TestCluster {
     /// Adds a node that is not in the bootstrap configuration.
     pub(crate) fn add(&mut self, id: u32, seed: u64) {
         let node = Node::join(NodeId(id), self.bootstrap.clone(), self.config.clone(), seed);
-        self.hosts.insert(id, Host::new(node));
+        self.hosts.insert(id, Host::new(node.with_bootstrap_version(self.bootstrap_version)));
         self.handle(id, Input::Tick);
     }
 
@@ -474,7 +494,9 @@ impl TestCluster {
     fn exchange_wall_clocks(&mut self) {
         let ids = self.ids();
         for (id, peer) in ids.iter().flat_map(|&id| ids.iter().map(move |&peer| (id, peer))) {
-            if id != peer && self.hosts[&peer].up && !self.partition.contains(&(peer, id)) {
+            // A paused process measures nothing. A queued reading would make its own clock seem ahead.
+            let is_running = self.hosts[&id].queued_inputs.is_none();
+            if id != peer && is_running && self.hosts[&peer].up && !self.partition.contains(&(peer, id)) {
                 let round_trip = self.latency(id, peer) + self.latency(peer, id);
                 let (within, wall_clock) = (round_trip.max(Duration::from_millis(1)), self.wall_clock(peer));
                 self.handle(id, Input::PeerWallClock { peer: NodeId(peer), within, wall: wall_clock });
@@ -539,6 +561,13 @@ impl TestCluster {
         host.pending_storage.clear();
     }
 
+    /// Removes the index rows from the disk of a stopped node.
+    pub(crate) fn remove_indexes(&mut self, id: u32) {
+        let disk = &mut self.hosts.get_mut(&id).unwrap().disk;
+        let rows = disk.of_kind(RowKind::Index).map(|(range, key, _)| (range.row(key.clone()), None)).collect();
+        disk.change(TreeBatch { rows, applied: disk.applied(), keys_more: 0 });
+    }
+
     pub(crate) fn restart(&mut self, id: u32) {
         self.restart_with(id, self.config.clone());
     }
@@ -548,40 +577,32 @@ impl TestCluster {
         let (facts, position) = (store::facts(&host.disk).unwrap(), LogPosition(host.disk.applied().0));
         // Give every process a different seed.
         host.starts += 1;
-        host.node = Node::recover(config, 40 + u64::from(id) + 100 * host.starts, &facts, position);
-        host.up = true;
+        let node = Node::recover(config, 40 + u64::from(id) + 100 * host.starts, &facts, position);
         // All processes share one monotonic clock, which a restart does not reset.
-        self.start(id);
+        self.start(id, node);
     }
 
     /// Starts a process and exchanges wall-clock readings with its peers.
-    fn start(&mut self, id: u32) {
+    pub(crate) fn start(&mut self, id: u32, node: Node) {
+        let host = self.hosts.get_mut(&id).unwrap();
+        host.node = node.with_bootstrap_version(self.bootstrap_version);
+        host.up = true;
         self.handle(id, Input::Tick);
         self.exchange_wall_clocks();
     }
 
-    /// Starts the node that the test has installed, without recovering it from disk.
-    pub(crate) fn restart_as_is(&mut self, id: u32) {
-        self.hosts.get_mut(&id).unwrap().up = true;
-        self.start(id);
-    }
-
     /// Bootstraps a node again on an empty disk, as an operator might by mistake.
     pub(crate) fn bootstrap_again(&mut self, id: u32) {
-        let host = self.hosts.get_mut(&id).unwrap();
-        host.disk = MapTree::default();
-        host.node = Node::bootstrap(NodeId(id), self.bootstrap.clone(), self.config.clone(), 4_000 + u64::from(id));
-        host.up = true;
-        self.start(id);
+        self.hosts.get_mut(&id).unwrap().disk = MapTree::default();
+        let node = Node::bootstrap(NodeId(id), self.bootstrap.clone(), self.config.clone(), 4_000 + u64::from(id));
+        self.start(id, node);
     }
 
     /// Restarts a node on an empty disk, without bootstrapping.
     pub(crate) fn restart_wiped(&mut self, id: u32, seed: u64) {
-        let host = self.hosts.get_mut(&id).unwrap();
-        host.disk = MapTree::default();
-        host.node = Node::join(NodeId(id), self.bootstrap.clone(), self.config.clone(), seed);
-        host.up = true;
-        self.start(id);
+        self.hosts.get_mut(&id).unwrap().disk = MapTree::default();
+        let node = Node::join(NodeId(id), self.bootstrap.clone(), self.config.clone(), seed);
+        self.start(id, node);
     }
 
     /// Delivers a committed change to the given nodes.
@@ -595,6 +616,16 @@ impl TestCluster {
     pub(crate) fn propose(&mut self, on: u32, change: &Change) {
         self.handle(on, Input::Propose { change: change.clone() });
         self.deliver();
+    }
+
+    /// Records every node's `chain_members_min` in the Raft log, as a host does. It needs a leader.
+    pub(crate) fn record_chain_minimum(&mut self) {
+        for id in self.ids() {
+            let state = self.hosts[&id].node.cluster().unwrap();
+            if let Some(change) = chain_minimum_change(state, NodeId(id), self.config.chain_members_min) {
+                self.propose(id, &change);
+            }
+        }
     }
 
     pub(crate) fn submit(&mut self, on: u32, request: impl Into<Request>) -> u64 {

@@ -1,14 +1,12 @@
 //! Tests of the stored Merkle leaves and the hash index: the rows that a restart and a repair read, and the backfill.
 
 use super::harness::{TestCluster, key, scripted_config};
-use quorate_core::Input;
-use quorate_core::cluster::Change;
-use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_core::cluster::ClusterState;
 use quorate_core::io::effect::{Notice, RepairNotice};
 use quorate_core::io::storage_op::{Step, StoreOp};
 use quorate_core::storage::store::{IndexStatus, check_index};
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{ClusterId, Epoch, GroupId, NodeId, PartitionId};
+use quorate_core::types::id::{ClusterId, GroupId, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::row::{RowKind, RowRange};
 use quorate_core::types::time::Duration;
@@ -21,7 +19,7 @@ const PARTITIONS: u16 = 16;
 const DATA: RowRange = RowRange::data(GroupId(0), PartitionId(3));
 const INDEX: RowRange = RowRange { kind: RowKind::Index, ..DATA };
 
-/// Creates a cluster at version 1 with two replicas of each partition.
+/// Creates a cluster with two replicas of each partition.
 fn new_cluster(nodes: u32, repair_interval: Duration) -> TestCluster {
     let members = (1..=nodes).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
     let keyspaces = vec![Keyspace::new(Default::default(), Mode::Lww, [2, 2, 2])];
@@ -29,12 +27,6 @@ fn new_cluster(nodes: u32, repair_interval: Duration) -> TestCluster {
     let mut cluster = TestCluster::from_bootstrap_config(bootstrap, Config { repair_interval, ..scripted_config() });
     cluster.settle();
     cluster
-}
-
-fn finalize(cluster: &mut TestCluster) {
-    let (ids, version) = (cluster.ids(), ClusterVersion(2));
-    ids.iter().for_each(|&id| cluster.handle(id, Input::DiskVersionRaised(version)));
-    cluster.commit(&ids, 2, &Change::amend(Amendment::Finalize { version }, Epoch(1)));
 }
 
 fn names(count: usize) -> Vec<String> {
@@ -53,16 +45,20 @@ fn write_offline<'a>(cluster: &mut TestCluster, id: u32, keys: impl IntoIterator
     cluster.settle();
 }
 
-/// Returns two nodes at version 1 that both hold the keys.
+/// Returns two nodes that have just started on disks with the keys and without an index, as cluster version 1 left them.
 fn unindexed_pair(keys: &[String]) -> TestCluster {
     let mut cluster = new_cluster(2, Duration::ZERO);
-    (1..=2).for_each(|id| write_offline(&mut cluster, id, keys, 1));
+    for id in 1..=2 {
+        cluster.crash(id);
+        cluster.remove_indexes(id);
+        write_offline(&mut cluster, id, keys, 1);
+        assert_eq!(status(&cluster, id), IndexStatus::Incomplete);
+    }
     cluster
 }
 
 fn indexed_pair(keys: &[String]) -> TestCluster {
     let mut cluster = unindexed_pair(keys);
-    finalize(&mut cluster);
     cluster.run_for(Duration::from_secs(2));
     assert_eq!([1, 2].map(|id| status(&cluster, id)), [IndexStatus::Complete, IndexStatus::Complete]);
     cluster
@@ -111,15 +107,6 @@ fn long_names_in_one_leaf(count: usize) -> Vec<String> {
     let (seed, padding) = (new_cluster(2, Duration::ZERO).bootstrap.fingerprint(), "x".repeat(4_000));
     let is_in_leaf = |k: &String| xxhash_rust::xxh3::xxh3_64_with_seed(k.as_bytes(), seed) >> 56 == 100;
     (0..).map(|number| format!("{{b}}{number:06}{padding}")).filter(is_in_leaf).take(count).collect()
-}
-
-#[test]
-fn version_1_writes_no_index_and_reads_all_data_after_a_restart() {
-    let mut cluster = unindexed_pair(&names(5_000));
-    load_hashes(&mut cluster);
-    assert_eq!(take_scanned(&mut cluster, 1), [5_000, 0]);
-    cluster.put(1, "k", "a");
-    assert_eq!(cluster.hosts[&1].disk.count(RowKind::Index), 0);
 }
 
 #[test]
@@ -187,7 +174,6 @@ fn replica_without_an_index_bounds_its_scan_and_repairs_the_rest_itself() {
 fn backfill_resumes_after_a_crash_and_counts_concurrent_writes_once() {
     let keys = names(10_000);
     let mut cluster = unindexed_pair(&keys);
-    finalize(&mut cluster);
     let (mut restarts, mut rows_before) = (0, 0);
     while status(&cluster, 1) == IndexStatus::Incomplete {
         let rows = cluster.hosts[&1].disk.rows(INDEX).count();
@@ -204,7 +190,6 @@ fn backfill_resumes_after_a_crash_and_counts_concurrent_writes_once() {
 #[test]
 fn scheduled_repair_visits_co_replicas_only() {
     let mut cluster = new_cluster(12, SECOND);
-    finalize(&mut cluster);
     cluster.delivered_routes.clear();
     cluster.run_for(Duration::from_secs(20));
     let state = ClusterState::bootstrapped(cluster.bootstrap.clone());

@@ -1,10 +1,8 @@
-//! Partition moves at cluster version 2: the grace period for a target, and the paced deletion of the old copy.
+//! Partition moves: the grace period for a target, and the paced deletion of the old copy.
 
 use super::harness::{TestCluster, key, scripted_config, value};
-use super::online_changes::finalized;
-use quorate_core::Input;
 use quorate_core::cluster::availability::{WriteLimits, keyspace_health};
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_core::types::config::{Config, Member};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::row::RowKind;
@@ -19,11 +17,10 @@ fn state(cluster: &TestCluster) -> &ClusterState {
 
 #[test]
 fn move_outlasts_a_restart_of_its_target_but_not_a_long_absence() {
-    let mut cluster = finalized(3);
+    let mut cluster = TestCluster::with_leader(3);
     // The moves never finish.
     cluster.dropped_kind = Some("Fill");
     cluster.add(4, 44);
-    cluster.handle(4, Input::DiskVersionRaised(ClusterVersion(2)));
     let incarnation = cluster.hosts[&4].node.sender().unwrap().incarnation;
     cluster
         .propose(1, &Change::Admit { member: Member::new(NodeId(4), "z", "r4"), address: String::new(), incarnation });
@@ -94,9 +91,6 @@ fn rows(cluster: &TestCluster, id: u32) -> usize {
 /// deleted. Returns that node too.
 fn deleting(refill_share: u8) -> (TestCluster, u32) {
     let mut cluster = TestCluster::with(4, Config { refill_share, ..scripted_config() });
-    (1..=4).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
-    let finalize = Change::amend(Amendment::Finalize { version: ClusterVersion(2) }, state(&cluster).epoch());
-    commit(&mut cluster, &finalize);
     for number in 0..ROWS {
         cluster.put(1, &format!("{{k}}{number}"), &"v".repeat(64 << 10));
     }

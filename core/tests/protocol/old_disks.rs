@@ -2,10 +2,8 @@
 
 use std::assert_matches;
 
-use super::chain_regions::{KEY, complete, finalized, serving, short_timeouts};
+use super::chain_regions::{KEY, complete, running, serving, short_timeouts};
 use super::harness::{TestCluster, get, put, value};
-use super::online_changes::amend;
-use quorate_core::cluster::{Amendment, ClusterVersion};
 use quorate_core::io::effect::{FenceReason, Outcome};
 use quorate_core::io::message::IdentityRefusal;
 use quorate_core::storage::store::MapTree;
@@ -18,9 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 ///
 /// The members have just saved each other's positions, and will not do so again for a few seconds.
 fn with_old_copy(position: usize) -> (TestCluster, u32, MapTree) {
-    let mut cluster = finalized("aaa", 3, short_timeouts());
-    cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(4))));
-    amend(&mut cluster, Amendment::Finalize { version: ClusterVersion(4) });
+    let mut cluster = running("aaa", 3, short_timeouts());
     assert_eq!(complete(&mut cluster, 1, put(KEY, "old")), Outcome::Stored);
     cluster.run_for(SECOND + SECOND);
 

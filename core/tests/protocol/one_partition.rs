@@ -1,9 +1,8 @@
-//! A cluster of version 2 for tests of moves and background work in partition 0, which holds the keys tagged `{p64}`.
+//! A cluster for tests of moves and background work in partition 0, which holds the keys tagged `{p64}`.
 
 use super::harness::{TestCluster, key};
 use bytes::Bytes;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step};
+use quorate_core::cluster::{Amendment, Change, PartitionChange, Step};
 use quorate_core::io::message::{Body, HintMessage};
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{ClusterId, GroupId, NodeId, PartitionId};
@@ -27,11 +26,8 @@ impl TestCluster {
         let mut cluster = Self::from_bootstrap_config(bootstrap, config);
         cluster.settle();
         cluster.run_for(Duration::from_secs(1));
-        (1..=4).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
-        for amendment in [Amendment::Finalize { version: ClusterVersion(2) }, Amendment::Pause] {
-            cluster.propose(1, &Change::amend(amendment, cluster.hosts[&1].node.cluster().unwrap().epoch()));
-            cluster.run_for(Duration::from_secs(2));
-        }
+        cluster.propose(1, &Change::amend(Amendment::Pause, cluster.hosts[&1].node.cluster().unwrap().epoch()));
+        cluster.run_for(Duration::from_secs(2));
         cluster
     }
 

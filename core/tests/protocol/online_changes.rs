@@ -2,9 +2,8 @@
 
 use super::harness::{TestCluster, delete, get, put, value};
 use bytes::Bytes;
-use quorate_core::Input;
 use quorate_core::cluster::Change;
-use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_core::cluster::{Amendment, ClusterState};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::Duration;
 
@@ -17,14 +16,6 @@ fn state(cluster: &TestCluster) -> &ClusterState {
 pub(crate) fn amend(cluster: &mut TestCluster, amendment: Amendment) {
     cluster.propose(1, &Change::amend(amendment, state(cluster).epoch()));
     cluster.run_for(Duration::from_secs(8));
-}
-
-pub(crate) fn finalized(size: u32) -> TestCluster {
-    let mut cluster = TestCluster::with_raft(size);
-    cluster.run_for(SECOND);
-    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
-    amend(&mut cluster, Amendment::Finalize { version: ClusterVersion(2) });
-    cluster
 }
 
 fn write(cluster: &mut TestCluster, on: u32, key: &str) {
@@ -51,7 +42,7 @@ pub(crate) fn addition(prefix: &str, mode: Mode) -> Amendment {
 #[test]
 fn keyspace_of_any_mode_is_added_inside_one_of_any_other() {
     for enclosing in ["", "reg/", "sib/", "cas/"] {
-        let mut cluster = finalized(4);
+        let mut cluster = TestCluster::with_leader(4);
         let mut keys = vec![format!("{enclosing}old")];
         write(&mut cluster, 2, &keys[0]);
         for &mode in Mode::ALL {
@@ -68,7 +59,7 @@ fn keyspace_of_any_mode_is_added_inside_one_of_any_other() {
 
 #[test]
 fn prefix_with_a_key_or_a_tombstone_is_refused() {
-    let mut cluster = finalized(4);
+    let mut cluster = TestCluster::with_leader(4);
     for (prefix, key, is_deleted) in
         [("a", "a", false), ("b", "b1", true), ("cas/c", "cas/c1", false), ("sib/d", "sib/d1", false)]
     {
@@ -88,7 +79,7 @@ fn prefix_with_a_key_or_a_tombstone_is_refused() {
 #[test]
 #[ignore = "slow"]
 fn data_survives_every_replica_count() {
-    let mut cluster = finalized(5);
+    let mut cluster = TestCluster::with_leader(5);
     let mut keys = Vec::new();
     for n in [5, 1, 4, 2] {
         for prefix in ["", "reg/", "sib/", "any/", "cas/"] {

@@ -11,7 +11,7 @@ use quorate_core::io::message::{Body, IdentityRefusal, QueryDetail, ReplicaReque
 use quorate_core::types::config::Config;
 use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Values, Version};
+use quorate_core::types::version::{Hlc, Values, Version};
 use quorate_core::{IdentityStatus, Input};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -258,6 +258,8 @@ fn restarted_node_does_not_write_ahead_of_wall_clock() {
     }
     assert_eq!(cluster.responses[&call].outcome, Outcome::Stored);
     cluster.run_for(Duration::from_millis(10));
+    // A later write at a quorum would meet the version, and supersede it. One at level `one` need not.
+    assert!(cluster.responses[&call].version.hlc <= Hlc::of_wall_clock(cluster.wall_clock(2)));
     cluster.put(2, "k", "last");
     cluster.heal();
     assert_eq!(value(&cluster.get(3, "k")), "last");
@@ -379,7 +381,8 @@ fn log_growth_while_isolated_does_not_hide_rollback() {
 fn fenced_disk_stays_fenced_across_restarts() {
     let mut cluster = TestCluster::new(3);
     let old = cluster.hosts[&3].disk.clone();
-    // The old disk lacks nothing but one boot.
+    // The old disk lacks nothing but one boot, whose log position reaches no peer.
+    cluster.hold(|_, body| !matches!(body, Body::Identity(_)));
     cluster.crash(3);
     cluster.restart(3);
     cluster.run_for(SECOND);
@@ -409,8 +412,7 @@ fn cloned_node_is_detected() {
     let config = quorate_core::types::config::Config::default();
     let position = quorate_core::types::id::LogPosition(host.disk.applied().0);
     let facts = quorate_core::storage::store::facts(&host.disk).unwrap();
-    host.node = quorate_core::Node::recover(config, 999, &facts, position);
-    cluster.restart_as_is(3);
+    cluster.start(3, quorate_core::Node::recover(config, 999, &facts, position));
     cluster.run_for(SECOND);
     let standing = cluster.hosts[&3].node.standing();
     let is_refused =

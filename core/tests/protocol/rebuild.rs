@@ -3,8 +3,9 @@
 use super::harness::{TestCluster, get, key, scripted_config};
 use quorate_core::cluster::Change;
 use quorate_core::io::effect::Outcome;
+use quorate_core::io::message::{Body, StreamMessage};
 use quorate_core::types::config::{Config, Member};
-use quorate_core::types::id::NodeId;
+use quorate_core::types::id::{NodeId, PartitionRef};
 use quorate_core::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -51,7 +52,7 @@ fn wipe_and_readmit(cluster: &mut TestCluster) {
     cluster.crash(3);
     cluster.restart_wiped(3, 777);
     cluster.run_for(SECOND);
-    cluster.delivered.clear();
+    cluster.hosts.get_mut(&3).unwrap().merges = 0;
     let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
     let member = Member::new(NodeId(3), "z", "r3".to_owned());
     cluster.propose(1, &Change::Admit { member, address: String::new(), incarnation });
@@ -66,8 +67,8 @@ fn rebuild_streams_each_record_about_once() {
     cluster.run_for(Duration::from_secs(10));
     assert_eq!(cluster.hosts[&3].node.rebuilding_partitions(), 0);
     assert!(has_all(&cluster, 3, &keys));
-    let streamed = cluster.delivered.iter().filter(|kind| kind.name() == "Hint").count();
-    assert!(streamed < keys.len() + keys.len() / 4, "{streamed} records were streamed for {} keys", keys.len());
+    let streamed = cluster.hosts[&3].merges;
+    assert!((400..500).contains(&streamed), "{streamed} records were streamed for 400 keys");
 }
 
 #[test]
@@ -76,7 +77,9 @@ fn stuck_partition_does_not_block_rebuild_of_others() {
         let mut cluster = TestCluster::with_raft(3);
         cluster.run_for(SECOND);
         write(&mut cluster, 100);
-        cluster.blocked_replay_key = Some(key(blocked_key));
+        let place = cluster.hosts[&1].node.cluster().unwrap().locate(&key(blocked_key)).unwrap();
+        let blocked = PartitionRef::new(place.group, place.partition);
+        cluster.hold(move |_, body| matches!(body, Body::Stream(StreamMessage::Pull(it)) if it.partition == blocked));
         wipe_and_readmit(&mut cluster);
         cluster.run_for(Duration::from_secs(30));
         assert_eq!(
@@ -84,7 +87,7 @@ fn stuck_partition_does_not_block_rebuild_of_others() {
             1,
             "only the partition of {blocked_key} is still rebuilding"
         );
-        cluster.blocked_replay_key = None;
+        cluster.hold(|_, _| false);
         cluster.run_for(Duration::from_secs(10));
         assert_eq!(cluster.hosts[&3].node.rebuilding_partitions(), 0);
     }

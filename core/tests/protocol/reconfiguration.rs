@@ -443,7 +443,7 @@ fn invalid_partition_configuration_is_ignored() {
     let partition = PartitionId(0);
     let mut config = cluster.hosts[&1].node.cluster().unwrap().config_of(GroupId(0), partition);
     config.epoch = Epoch(9);
-    config.old.pop();
+    config.old[0] = config.old[1];
     cluster.send_partition_config(1, 2, config);
     cluster.deliver();
     let state = cluster.hosts[&1].node.cluster().unwrap();

@@ -3,7 +3,7 @@
 use super::harness::{TestCluster, get, key, put, value};
 use crate::scaled::scaled;
 use proptest::prelude::*;
-use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Step};
+use quorate_core::cluster::{Change, ClusterState, Step};
 use quorate_core::io::message::{Body, ConfigLogMessage};
 use quorate_core::types::config::{Config, Member};
 use quorate_core::types::id::{GroupId, NodeId, PartitionId};
@@ -334,14 +334,15 @@ fn replica_cannot_be_listed_until_it_is_rebuilt() {
     cluster.restart_wiped(3, 780);
     cluster.run_for(SECOND);
     assert_eq!(KEYS.map(|name| can_list(&cluster, name)), [false; 3], "it is not admitted yet");
-    // A chain replica is rebuilt with `Rows` messages, the others with `Bring`.
+    // A chain replica is rebuilt with `Rows` messages, the others with a stream.
     cluster.dropped_kind = Some("Rows");
-    cluster.blocked_replay_key = Some(key("plain"));
+    cluster.hold(|to, body| to == 3 && matches!(body, Body::Stream(_)));
     admit(&mut cluster, 3);
     cluster.run_for(Duration::from_secs(5));
     assert_eq!(node(&cluster, 3).standing(), IdentityStatus::Member);
     assert_eq!(["plain", "cas/x"].map(|name| can_list(&cluster, name)), [false; 2]);
-    (cluster.dropped_kind, cluster.blocked_replay_key) = (None, None);
+    cluster.dropped_kind = None;
+    cluster.hold(|_, _| false);
     cluster.run_for(Duration::from_secs(60));
     assert_eq!(KEYS.map(|name| can_list(&cluster, name)), [true; 3]);
 }
@@ -394,7 +395,6 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
     cluster.run_for(Duration::from_secs(3));
     admit_through(cluster, behind, lost);
     cluster.run_for(Duration::from_secs(3));
-    cluster.handle(lost, Input::DiskVersionRaised(ClusterVersion(2)));
     // `recover` would wait for `ahead`, but a survivor of release 0.5.0 does not.
     let replicas = node(cluster, behind).cluster().unwrap().replicas(GroupId(0), PartitionId(0));
     let generation = replicas.replica_on(NodeId(behind)).unwrap().generation;
@@ -416,6 +416,7 @@ fn chain_replica_drops_the_updates_that_a_forced_recovery_lost() {
         // The replica that the chain continues from takes writes as its only member.
         let config = Config { chain_members_min: 1, ..Config::default() };
         let mut cluster = TestCluster::one_partition_with(Mode::Chain, false, config);
+        cluster.record_chain_minimum();
         let [a, b, c, _] = cluster.roles();
         recover_chain_from_older_replica(&mut cluster, [a, b, c], first);
         // The other members rejoin the chain meanwhile.

@@ -5,7 +5,7 @@ use std::assert_matches;
 use super::harness::{TestCluster, get, key, put, value};
 use super::regions::{A, B, at_level, isolate_region_a};
 use bytes::Bytes;
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
+use quorate_core::cluster::{Change, ClusterState};
 use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_core::io::input::KeyRequest;
 use quorate_core::io::message::{Kind, ReplicaKind};
@@ -27,19 +27,15 @@ fn service(cluster: &TestCluster, on: u32) -> Service {
     cluster.hosts[&on].node.service()
 }
 
-pub(crate) fn finalized(mut cluster: TestCluster) -> TestCluster {
+/// Runs a new cluster until it has a leader and all its voters.
+pub(crate) fn started(mut cluster: TestCluster) -> TestCluster {
     cluster.settle();
     wait(&mut cluster, 3);
-    cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion::LATEST)));
-    let change = Change::amend(Amendment::Finalize { version: ClusterVersion::LATEST }, state(&cluster, 1).epoch());
-    cluster.propose(1, &change);
-    wait(&mut cluster, 5);
-    assert!(cluster.ids().into_iter().all(|id| state(&cluster, id).version() == ClusterVersion::LATEST));
     cluster
 }
 
 fn three_regions() -> TestCluster {
-    finalized(TestCluster::in_regions_with(Config::default()))
+    started(TestCluster::in_regions_with(Config::default()))
 }
 
 /// Creates nodes in the regions that the letters name, with one `lww` keyspace that has these replicas per region.
@@ -50,7 +46,7 @@ fn with_regions(regions: &str, replicas: &[(&str, u8)], w: u8, config: Config) -
     let keyspace = Keyspace { regions: counts, ..Keyspace::new(Bytes::new(), Mode::Lww, [n, n + 1 - w, w]) };
     let members = (1..).zip(regions.chars()).map(member).collect();
     let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 4, n, vec![keyspace]).unwrap();
-    finalized(TestCluster::from_bootstrap_config(bootstrap, config))
+    started(TestCluster::from_bootstrap_config(bootstrap, config))
 }
 
 pub(crate) fn run(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
@@ -178,7 +174,6 @@ fn lone_survivor_answers_only_reads_at_one() {
 
 pub(crate) fn replace_disk(cluster: &mut TestCluster, id: u32, on: u32) {
     cluster.restart_wiped(id, 900 + u64::from(id));
-    cluster.handle(id, Input::DiskVersionRaised(ClusterVersion::LATEST));
     wait(cluster, 3);
     let member = cluster.bootstrap.members()[id as usize - 1].clone();
     let incarnation = cluster.hosts[&id].node.sender().unwrap().incarnation;

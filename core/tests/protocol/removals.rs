@@ -1,23 +1,14 @@
 //! Of the removals that compete for one value, at most one is told that it has removed it.
 
-use super::harness::{TestCluster, get, put};
-use super::online_changes::amend;
-use quorate_core::cluster::{Amendment, ClusterVersion};
+use super::harness::{TestCluster, get, put, scripted_config};
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::effect::Outcome;
-use quorate_core::io::input::{Command, Input, KeyRequest};
+use quorate_core::io::input::{Command, KeyRequest};
 use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest};
 use quorate_core::types::time::Duration;
 
 const KEYS: [&str; 3] = ["k", "reg/k", "sib/k"];
 const SECOND: Duration = Duration::from_secs(1);
-
-fn cluster_of(size: u32) -> TestCluster {
-    let mut cluster = TestCluster::with_raft(size);
-    cluster.run_for(SECOND);
-    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion::LATEST)));
-    amend(&mut cluster, Amendment::Finalize { version: ClusterVersion::LATEST });
-    cluster
-}
 
 fn remove(k: &str) -> KeyRequest {
     KeyRequest { command: Command::Remove { context: None }, ..get(k) }
@@ -30,7 +21,7 @@ fn count(cluster: &TestCluster, calls: &[u64], outcome: Outcome) -> usize {
 #[test]
 fn exactly_one_of_many_removals_wins() {
     for k in KEYS {
-        let mut cluster = cluster_of(5);
+        let mut cluster = TestCluster::with_leader(5);
         cluster.put(1, k, "token");
         let calls: Vec<u64> = (0..20).map(|number| cluster.submit(1 + number % 5, remove(k))).collect();
         cluster.run_for(SECOND);
@@ -43,7 +34,7 @@ fn exactly_one_of_many_removals_wins() {
 #[test]
 fn nodes_that_disagree_on_the_first_replica_get_at_most_one_winner() {
     for k in KEYS {
-        let mut cluster = cluster_of(3);
+        let mut cluster = TestCluster::with_leader(3);
         cluster.put(1, k, "token");
         let [first, second, _] = cluster.replicas(k)[..] else { unreachable!() };
         cluster.partition(&[first], &[second]);
@@ -63,7 +54,7 @@ fn nodes_that_disagree_on_the_first_replica_get_at_most_one_winner() {
 #[test]
 fn removal_wins_with_a_replica_that_has_missed_the_value() {
     for k in KEYS {
-        let mut cluster = cluster_of(3);
+        let mut cluster = TestCluster::with_leader(3);
         let [first, second, third] = cluster.replicas(k)[..] else { unreachable!() };
         cluster.block_incoming(second);
         assert_eq!(cluster.put(first, k, "token").outcome, Outcome::Stored);
@@ -76,7 +67,7 @@ fn removal_wins_with_a_replica_that_has_missed_the_value() {
 
 #[test]
 fn vote_is_repeated_if_its_reply_is_lost() {
-    let mut cluster = cluster_of(3);
+    let mut cluster = TestCluster::with_leader(3);
     cluster.put(1, "k", "token");
     let [first, second, third] = cluster.replicas("k")[..] else { unreachable!() };
     cluster.hold(|_, body| matches!(body, Body::ReplicaReply(ReplicaReply::Deleted { .. })));
@@ -93,7 +84,7 @@ fn vote_is_repeated_if_its_reply_is_lost() {
 
 #[test]
 fn removal_that_a_concurrent_put_overtakes_removes_that_value() {
-    let mut cluster = cluster_of(3);
+    let mut cluster = TestCluster::with_leader(3);
     cluster.put(1, "k", "old");
     let [first, second, _] = cluster.replicas("k")[..] else { unreachable!() };
     cluster.hold(|_, body| matches!(body, Body::Replica(ReplicaRequest::Store { record, .. }) if record.is_deleted()));
@@ -109,7 +100,7 @@ fn removal_that_a_concurrent_put_overtakes_removes_that_value() {
 
 #[test]
 fn count_follows_the_query_before_cluster_version_4() {
-    let mut cluster = TestCluster::new(4);
+    let mut cluster = TestCluster::at_version(4, scripted_config(), ClusterVersion(3));
     for k in KEYS {
         for via in 1..=4 {
             cluster.put(1, k, "token");

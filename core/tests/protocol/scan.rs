@@ -4,8 +4,7 @@ use std::assert_matches;
 
 use super::harness::{TestCluster, delete, key, put, with_ttl};
 use bytes::Bytes;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
+use quorate_core::cluster::{Amendment, Change, ClusterState};
 use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::Lifetime;
 use quorate_core::io::input::Request;
@@ -28,12 +27,9 @@ fn propose(cluster: &mut TestCluster, amendment: Amendment) {
     cluster.propose(1, &Change::amend(amendment, state(cluster).epoch()));
 }
 
-/// Creates a cluster at version 2, without anti-entropy.
-fn finalized(size: u32) -> TestCluster {
+/// Creates a cluster without anti-entropy.
+fn without_repair(size: u32) -> TestCluster {
     let mut cluster = TestCluster::with(size, Config { repair_interval: Duration::ZERO, ..Config::default() });
-    cluster.run_for(SECOND);
-    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
-    propose(&mut cluster, Amendment::Finalize { version: ClusterVersion(2) });
     cluster.run_for(SECOND);
     cluster
 }
@@ -98,7 +94,7 @@ fn around(cluster: &TestCluster, k: &str) -> ScanQuery {
 
 #[test]
 fn every_key_is_listed_once_at_any_limit_and_level() {
-    let mut cluster = finalized(5);
+    let mut cluster = without_repair(5);
     let keys = write(&mut cluster, &["k", "reg/", "sib/", "any/", "cas/"], 40);
     for (limit, level) in [(1, Consistency::Keyspace), (3, Consistency::All), (1_000, Consistency::One)] {
         assert_eq!(names(&scan(&mut cluster, &[1, 2, 3, 4, 5], &ALL_KEYS.with_limit(limit), level).unwrap()), keys);
@@ -115,7 +111,7 @@ fn every_key_is_listed_once_at_any_limit_and_level() {
 
 #[test]
 fn page_has_siblings_and_expiry_times_and_values_only_on_request() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     cluster.put(1, "sib/k", "old");
     cluster.run_for(TICK);
     let expires_at = (cluster.wall_clock(1).as_micros() + 60_000_000) / 1_000;
@@ -133,7 +129,7 @@ fn page_has_siblings_and_expiry_times_and_values_only_on_request() {
 
 #[test]
 fn replica_that_missed_writes_and_deletes_changes_nothing() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     let deleted = write(&mut cluster, &["{p}d", "sib/{p}d"], 10);
     cluster.dropped_kind = Some("Hint");
     cluster.partition(&[3], &[1, 2]);
@@ -163,13 +159,12 @@ fn replica_that_missed_writes_and_deletes_changes_nothing() {
 
 #[test]
 fn rebuilding_replica_does_not_count() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     write(&mut cluster, &["{p}"], 3);
     // Nothing is copied while the replica waits for its stream.
     cluster.hold(|to, body| to == 3 && matches!(body, Body::Stream(_)));
     cluster.crash(3);
     cluster.restart_wiped(3, 777);
-    cluster.handle(3, Input::DiskVersionRaised(ClusterVersion(2)));
     cluster.run_for(SECOND);
     let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
     let member = Member::new(NodeId(3), "z", "r3".to_owned());
@@ -186,7 +181,7 @@ fn rebuilding_replica_does_not_count() {
 
 #[test]
 fn lost_request_is_resent() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     write(&mut cluster, &["k"], 1);
     let call = cluster.submit(1, Request::scan(around(&cluster, "k0"), Consistency::All, None));
     cluster.drop_in_flight();
@@ -196,7 +191,7 @@ fn lost_request_is_resent() {
 
 #[test]
 fn rows_of_an_earlier_epoch_do_not_count() {
-    let mut cluster = finalized(5);
+    let mut cluster = without_repair(5);
     write(&mut cluster, &["k"], 1);
     let replicas = cluster.replicas("k0");
     let on = (1..=5).find(|id| !replicas.contains(id)).unwrap();
@@ -217,7 +212,7 @@ fn rows_of_an_earlier_epoch_do_not_count() {
 
 #[test]
 fn cursor_survives_moves_and_restarts() {
-    let mut cluster = finalized(5);
+    let mut cluster = without_repair(5);
     let keys = write(&mut cluster, &["k", "sib/", "cas/"], 30);
     let (mut found, mut query, mut pages) = (Vec::new(), ALL_KEYS.with_limit(1), 0);
     loop {
@@ -243,7 +238,7 @@ fn cursor_survives_moves_and_restarts() {
 
 #[test]
 fn chain_member_lists_a_write_that_it_does_not_know_to_be_committed() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     let [head, middle, tail] = cluster.replicas("cas/{p}")[..] else { panic!("a chain has three members") };
     write(&mut cluster, &["cas/{p}old"], 1);
     cluster.submit(head, delete("cas/{p}old0"));
@@ -259,7 +254,7 @@ fn chain_member_lists_a_write_that_it_does_not_know_to_be_committed() {
 
 #[test]
 fn excluded_chain_member_lists_nothing() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     cluster.partition(&[3], &[1, 2]);
     [1, 2].into_iter().for_each(|id| cluster.lose_connection(id, 3));
     cluster.run_for(Duration::from_secs(10));
@@ -271,7 +266,7 @@ fn excluded_chain_member_lists_nothing() {
 
 #[test]
 fn node_that_has_missed_an_added_keyspace_does_not_end_the_scan() {
-    let mut cluster = finalized(4);
+    let mut cluster = without_repair(4);
     let addition = Amendment::AddKeyspace(Keyspace::new(Bytes::from("new/"), Mode::Lww, [3, 2, 2]));
     propose(&mut cluster, addition.clone());
     let is_fenced = |cluster: &TestCluster| state(cluster).reservation().is_some_and(|open| open.is_fenced());
@@ -291,7 +286,7 @@ fn node_that_has_missed_an_added_keyspace_does_not_end_the_scan() {
 
 #[test]
 fn pages_and_concurrent_scans_are_bounded() {
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     (0..5).for_each(|n| drop(cluster.put(1, &format!("{{p}}{n}"), &"v".repeat(400_000))));
     let query = around(&cluster, "{p}").with_values(true).with_limit(u32::MAX);
     assert_eq!(page(&mut cluster, 1, &query, Consistency::All).unwrap().entries.len(), 2);
@@ -324,8 +319,7 @@ fn bad_requests_are_refused() {
     let error = |cluster: &mut TestCluster, query: ScanQuery| {
         cluster.execute(1, Request::scan(query, Consistency::Keyspace, None)).unwrap().outcome.page().err()
     };
-    assert_eq!(error(&mut TestCluster::new(3), ALL_KEYS), Some(ScanError::NeedsUpgrade));
-    let mut cluster = finalized(3);
+    let mut cluster = without_repair(3);
     let at = |group, partition| ScanQuery::new(ScanCursor::at(GroupId(group), PartitionId(partition)));
     let only = |query: ScanQuery, partition| query.with_partition(PartitionId(partition));
     for query in [at(0, 16), at(0, u16::MAX), at(2, 1), at(255, 0), only(at(0, 0), 16), only(at(0, 2), 3)] {

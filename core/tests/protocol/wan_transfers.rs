@@ -2,7 +2,7 @@
 
 use super::harness::{TestCluster, key};
 use bytes::Bytes;
-use quorate_core::cluster::{Amendment, Change, ClusterVersion};
+use quorate_core::cluster::Change;
 use quorate_core::io::message::{Body, HintMessage, Message, PartitionAtEpoch};
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
 use quorate_core::types::id::{ClusterId, Epoch, NodeId};
@@ -45,10 +45,6 @@ impl Wan {
         let config = Config { repair_interval: Duration::ZERO, ..Config::default() };
         let mut cluster = TestCluster::from_bootstrap_config(bootstrap, config);
         cluster.settle();
-        cluster.run_for(SECOND);
-        (1..=3).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
-        let epoch = cluster.hosts[&1].node.cluster().unwrap().epoch();
-        cluster.propose(1, &Change::amend(Amendment::Finalize { version: ClusterVersion(2) }, epoch));
         cluster.run_for(SECOND + SECOND);
         Self { cluster, keys: Vec::new(), now_micros: 0, rate, directions: Default::default() }
     }
@@ -69,7 +65,6 @@ impl Wan {
         self.write(count, value_bytes);
         self.cluster.crash(3);
         self.cluster.restart_wiped(3, 777);
-        self.cluster.handle(3, Input::DiskVersionRaised(ClusterVersion(2)));
         self.cluster.run_for(SECOND + SECOND);
         let incarnation = self.cluster.hosts[&3].node.sender().unwrap().incarnation;
         let member = Member::new(NodeId(3), "z", "r3".to_owned());

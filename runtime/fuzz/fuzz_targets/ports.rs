@@ -106,8 +106,9 @@ async fn ask_mock_seed(node: &Node, json: &[u8]) -> Option<()> {
     let (address, names) = (listener.local_addr().ok()?.to_string(), Names::default());
     let seed = async {
         let (mut stream, _) = listener.accept().await.ok()?;
-        let hello = Hello::new(&node.bootstrap, NodeId(1), NodeId(0)).encode();
-        stream.write_all(&[&hello[..], &(json.len() as u32).to_le_bytes(), json].concat()).await.ok()?;
+        // Field 5 of the offer announces cluster version 4. An empty step completes the handshake.
+        let hello = Hello::new(&node.bootstrap, NodeId(1), NodeId(0)).encode_with_extension(&names, vec![5 << 3, 4]);
+        stream.write_all(&[&hello[..], &[0, 0], &(json.len() as u32).to_le_bytes(), json].concat()).await.ok()?;
         Some(stream)
     };
     tokio::join!(Invitation::ask(&address, node.bootstrap.cluster(), &names), seed).0.ok().map(drop)

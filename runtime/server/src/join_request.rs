@@ -32,7 +32,7 @@ pub struct JoinRequest {
 /// Placeholder for an unknown field in the text encoding.
 const UNKNOWN: &str = "-";
 /// An additional last field, which says that the failure domains are percent-encoded. It is sent only if one contains
-/// a space. Release 0.2.0 then ignores the request, instead of admitting the node to a misspelled region.
+/// a space.
 const ENCODED: &str = "%";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 

@@ -18,11 +18,16 @@ fn pending_migration_is_reported() {
     // The LSM library deletes such a table when it opens the tree.
     fs::write(fixture.path("n1.data/tree/tables/999"), "").unwrap();
     check(&fixture, "n1", "", 0, "has format 1 (release 303aaef), and the next start migrates it");
+
+    for (commit, version) in [("c59d46f", 1), ("8616ce8", 2)] {
+        let warning = format!("has disk version {version}, and the next start raises it to 3, which cannot be undone");
+        check(&Fixture::unpack(commit, "single"), "n1", "", 0, &warning);
+    }
 }
 
 #[test]
 fn intact_directories_give_no_warning() {
-    let fixture = Fixture::unpack("c59d46f", "cluster");
+    let fixture = Fixture::unpack("c465294b", "cluster");
     fs::write(fixture.path("n1.data/tree/tables/999"), "").unwrap();
     let before = fixture.checksums("n1.data");
     for arguments in ["n1.toml", "n4.toml"] {

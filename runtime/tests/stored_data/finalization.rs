@@ -1,4 +1,4 @@
-//! Directories of c59d46f keep cluster version 1 until every member's disk version is raised, and every key afterwards.
+//! A start raises an older directory to version 3. The next version waits for every member's disk, and both keep every key.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -11,16 +11,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::fixture::{Fixture, corrupt};
 use crate::scaled::scaled;
-use crate::support::{Node, stream};
+use crate::support::{Node, stream, wait_until};
 
 const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
-const GUARD: &str = "log/cluster-version-2.new";
-const RAISED_MARKER: &str = "log 2, tree 3, cluster 2\n";
-const FINALIZED: &str = "the cluster version is 2";
+const GUARD: &str = "log/cluster-version-4.new";
+const MIGRATION_GUARD: &str = "log/cluster-version-3.new";
+const RAISED_MARKER: &str = "log 2, tree 3, cluster 4\n";
+const FINALIZED: &str = "the cluster version is 4";
 
 fn raise(node: &Node) {
-    node.call_until_ok(&[b"Q.UPGRADE", b"2"]);
-    node.wait_for_log("raised the disk version to 2");
+    node.call_until_ok(&[b"Q.UPGRADE", b"4"]);
+    node.wait_for_log("raised the disk version to 4");
 }
 
 fn assert_raised(fixture: &Fixture, name: &str) {
@@ -72,29 +73,55 @@ fn cluster_finalizes_only_with_every_disk_and_keeps_every_key_across_two_restart
     }
     nodes[1].wait_for_log("node.ready");
     greet_as_old_member(fixture.addresses("n2").peer);
-    nodes[1].wait_for_log("n1 runs a release that supports only cluster version 1");
+    nodes[1].wait_for_log("runs release 0.1.0, which has no rolling upgrade; stop all nodes");
 }
 
 /// Starts the node with a fault in the calls that change paths which begin with `path`.
 fn start_with_fault(fixture: &Fixture, path: &str, fault: &str) -> Node {
-    // The first start writes the marker of version 1.
-    fixture.start("n1").wait_for_log("\"serving\"");
     let mut command = fixture.command("serve --config n1.toml");
     command.env("SHIM_FAULT", fault).env("SHIM_FAULT_FILE", fixture.path("fault"));
     command.env("SHIM_FAULT_DIR", fixture.path("n1.data").join(path));
-    let node = fixture.spawn("n1", command);
-    node.wait_for_log("node.ready");
-    node
+    fixture.spawn("n1", command)
+}
+
+/// Returns the steps of a raise: it creates the guard, then creates, writes (three times), syncs and renames the marker's
+/// copy, and then the marker.
+fn steps(guard: &str) -> impl Iterator<Item = (&str, usize)> {
+    [(guard, 1)].into_iter().chain((1..=10).step_by(scaled(10, 1)).map(|step| ("FORMAT", step)))
+}
+
+fn assert_migrated(fixture: &Fixture, node: &Node) {
+    fixture.verify(node);
+    assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
+    assert!(fixture.path("n1.data").join(MIGRATION_GUARD).is_dir());
+}
+
+#[test]
+fn migration_is_finished_after_a_crash_at_any_step() {
+    for (path, step) in steps(MIGRATION_GUARD) {
+        let fixture = Fixture::unpack("8616ce8", "single");
+        assert_eq!(start_with_fault(&fixture, path, &format!("kill {step}")).wait_for_exit(), None);
+        assert_migrated(&fixture, &fixture.start("n1"));
+    }
+}
+
+#[test]
+fn migration_waits_for_disk_space() {
+    let fixture = Fixture::unpack("8616ce8", "single");
+    let node = start_with_fault(&fixture, MIGRATION_GUARD, "full 1");
+    node.wait_for_log("this node cannot start until its disk has free space");
+    fs::remove_file(fixture.path("fault")).unwrap();
+    assert_migrated(&fixture, &node);
 }
 
 #[test]
 fn crash_at_any_step_of_the_raise_leaves_one_version_or_the_other() {
-    // The steps create the guard, then create, write (three times), sync and rename the marker's copy, and then the marker.
-    for (path, step) in [(GUARD, 1)].into_iter().chain((1..=10).step_by(scaled(10, 1)).map(|step| ("FORMAT", step))) {
-        let fixture = Fixture::unpack("c59d46f", "single");
+    for (path, step) in steps(GUARD) {
+        let fixture = Fixture::unpack("c465294b", "single");
         let mut node = start_with_fault(&fixture, path, &format!("kill {step}"));
+        node.wait_for_log("node.ready");
         let mut client = node.resp();
-        client.send(&["Q.UPGRADE", "2"]);
+        client.send(&["Q.UPGRADE", "4"]);
         node.wait_for_exit();
         let node = fixture.start("n1");
         if path == GUARD {
@@ -108,10 +135,10 @@ fn crash_at_any_step_of_the_raise_leaves_one_version_or_the_other() {
 
 #[test]
 fn raise_waits_for_disk_space_and_survives_the_repair_of_the_tree() {
-    let fixture = Fixture::unpack("c59d46f", "single");
+    let fixture = Fixture::unpack("c465294b", "single");
     let mut node = start_with_fault(&fixture, GUARD, "full 1");
-    node.call_until_ok(&[b"Q.UPGRADE", b"2"]);
-    node.wait_for_log("cannot raise the disk version to 2");
+    node.call_until_ok(&[b"Q.UPGRADE", b"4"]);
+    node.wait_for_log("cannot raise the disk version to 4");
     fixture.verify(&node);
     assert!(!node.log().contains(FINALIZED));
     fs::remove_file(fixture.path("fault")).unwrap();
@@ -128,9 +155,11 @@ fn raise_waits_for_disk_space_and_survives_the_repair_of_the_tree() {
 }
 
 #[test]
-fn member_with_a_new_address_asks_for_the_upgrade() {
+fn member_may_change_its_address_during_the_migration() {
     let fixture = Fixture::unpack("c59d46f", "cluster");
-    let _seeds = ["n1", "n2", "n3"].map(|name| fixture.start(name));
-    let node = fixture.spawn("n4", fixture.command("serve --config n4.toml --set listen.advertise_client=127.0.0.1:9"));
-    node.wait_for_log("to 127.0.0.1:9. A member can announce a new address only after quorate cluster upgrade");
+    let seeds = ["n1", "n2", "n3"].map(|name| fixture.start(name));
+    let _node =
+        fixture.spawn("n4", fixture.command("serve --config n4.toml --set listen.advertise_client=127.0.0.1:9"));
+    seeds[0].wait_for_log("node.ready");
+    wait_until("n1 knows the address", || seeds[0].get("/v1/status").contains("\"127.0.0.1:9\""));
 }

@@ -94,9 +94,7 @@ fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
     assert_eq!((Hello { bootstrap: released.0.bootstrap, ..hello }, names), (released.0, released.1));
     let [ours, theirs] = [extension, released.2].map(|bytes| Offer::decode(&bytes[..]).unwrap());
     assert_eq!((theirs.supported_version, theirs.disk_version), (version, version));
-    assert!(
-        ours.supported_version >= version && ours.disk_version == version && ours.nonce.len() == theirs.nonce.len()
-    );
+    assert!(ours.supported_version >= version && ours.disk_version == 3 && ours.nonce.len() == theirs.nonce.len());
 }
 
 /// The golden tests in core tie each line to a message or a row.

@@ -4,12 +4,12 @@ use std::fs;
 
 use super::fixture::Fixture;
 
-/// A rollback to c59d46f works only while these format numbers are unchanged.
+/// A rollback to c465294b works only while these format numbers are unchanged.
 #[test]
-fn marker_names_the_formats_of_c59d46f() {
-    let fixture = Fixture::unpack("c59d46f", "single");
+fn marker_names_the_formats_of_c465294b() {
+    let fixture = Fixture::unpack("c465294b", "single");
     fixture.start("n1").wait_for_log("\"serving\"");
-    assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3\n");
+    assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
 }
 
 #[test]

@@ -16,3 +16,4 @@ mod marker;
 mod migration;
 mod releases;
 mod small_files;
+mod unfinished;

@@ -18,7 +18,7 @@ use crate::support::{Node, poll};
 const NODE_NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
 /// Returns the keys in a node's own replicas. Unlike a read, this neither contacts nor repairs other replicas.
-fn own_keys(node: &Node) -> BTreeSet<Vec<u8>> {
+pub(super) fn own_keys(node: &Node) -> BTreeSet<Vec<u8>> {
     let (mut keys, mut cursor) = (BTreeSet::new(), b"0".to_vec());
     loop {
         let reply = node.call_until_ok(&[b"SCAN", &cursor, b"COUNT", b"1000", b"LOCAL"]);
@@ -47,6 +47,7 @@ fn verify_across_restart(fixture: &Fixture, mut nodes: Vec<Node>, prefixes: &[&s
         for key in &new_keys {
             assert_eq!(node.call_until_ok(&[b"GET", key]).text(), "written by this build");
         }
+        assert!(node.metric("quorate_cluster_version") >= 3.0);
         assert!(!node.log().contains("disk.migrate") && !node.log().contains("disk.corrupt"), "{}", node.log());
     }
 }

@@ -36,7 +36,7 @@ fn single_node_repairs_each_damaged_file_and_keeps_every_key() {
             assert!(log.contains(&message), "{message}: {log}");
         }
     }
-    assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 2\n");
+    assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
     fixture.verify(&fixture.start("n1"));
 }
 

@@ -22,6 +22,7 @@ impl Session {
             Some(IdentityStatus::Bootstrapping) => "founding",
             Some(IdentityStatus::Returning) => "returning",
             Some(IdentityStatus::Joining) => "joining",
+            Some(IdentityStatus::Finalizing) => "finalizing",
             Some(IdentityStatus::Member) => "member",
             Some(IdentityStatus::Blank(_)) => "blank",
         }

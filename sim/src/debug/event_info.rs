@@ -165,7 +165,7 @@ impl EventInfo {
             Event::TriggerEnds { node, fault, .. } => {
                 set("finish", node_of(*node), format!("the triggered {fault:?} of n{} ends", node + 1))
             }
-            Event::Finalize(version) => set("serve", None, format!("the cluster tries to finalize version {version}")),
+            Event::Finalize => set("serve", None, "the cluster tries to finalize version 4".to_owned()),
             Event::Notify { node } => {
                 set("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
             }

@@ -12,7 +12,7 @@ use super::{Explored, Limits, StateSpace, search_breadth_first};
 use crate::oracle::Property;
 use bytes::Bytes;
 use quorate_checker::{self as checker, Kind, Operation, Verdict};
-use quorate_core::cluster::{Change, PartitionChange, Step as ClusterStep};
+use quorate_core::cluster::{Change, ClusterVersion, PartitionChange, Step as ClusterStep};
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::io::input::{Command, KeyRequest, Lifetime};
 use quorate_core::io::message::Message;
@@ -126,7 +126,10 @@ impl State {
         // Disable elections for chains: the schedule decides when the head is removed.
         let election_timeout = if scope.chain { Duration::ZERO } else { Config::default().election_timeout };
         let config = Config { election_timeout, has_partial_reads: false, ..Config::default() };
-        let node = |id: u32| Some(Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), u64::from(id)));
+        let node = |id: u32| {
+            let node = Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), u64::from(id));
+            Some(node.with_bootstrap_version(ClusterVersion::LATEST))
+        };
         let empty = || vec![VecDeque::new(); count as usize];
         let mut state = Self {
             nodes: (1..=count).map(node).collect(),

@@ -6,7 +6,7 @@
 //! request.
 
 use super::fingerprint::fingerprint;
-use quorate_core::cluster::ClusterRow;
+use quorate_core::cluster::{ClusterRow, ClusterVersion};
 use quorate_core::io::effect::{ConfigLogNotice, Notice};
 use quorate_core::io::message::{Body, ConfigLogMessage, Message, Sender};
 use quorate_core::io::storage_op::{Fact, Step, StoreOp};
@@ -95,7 +95,8 @@ fn config() -> Config {
 
 impl Voter {
     pub(super) fn bootstrap(id: NodeId, bootstrap: BootstrapConfig) -> Self {
-        let node = Some(Node::bootstrap(id, bootstrap, config(), u64::from(id.0)));
+        let node = Node::bootstrap(id, bootstrap, config(), u64::from(id.0));
+        let node = Some(node.with_bootstrap_version(ClusterVersion::LATEST));
         let (disk, stores, entries) = (MapTree::default(), VecDeque::new(), BTreeMap::new());
         Self { id, node, disk, pending_stores: stores, now: Instant::ZERO, applied_epoch: Epoch(0), entries }
     }
@@ -180,7 +181,8 @@ impl Voter {
 
     pub(super) fn restart(&mut self) -> Vec<VoterOutput> {
         let durable = store::facts(&self.disk).expect("the model's disk is never corrupt");
-        self.node = Some(Node::recover(config(), u64::from(self.id.0), &durable, SYNCED));
+        let node = Node::recover(config(), u64::from(self.id.0), &durable, SYNCED);
+        self.node = Some(node.with_bootstrap_version(ClusterVersion::LATEST));
         self.handle_input(Input::Tick)
     }
 

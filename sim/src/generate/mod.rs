@@ -21,6 +21,7 @@ mod contention;
 mod damaged_moves;
 mod divergent_logs;
 mod faults;
+mod features;
 mod gc;
 mod gossip;
 mod hints;
@@ -46,13 +47,12 @@ mod topology;
 mod triggers;
 mod ttl;
 mod value_damage;
-mod version2;
 mod workload;
 mod wrong_ids;
 
 use crate::rng::{Purpose, Stream};
+use features::Features;
 use quorate_traces::{FaultKind, Plan};
-use version2::Features;
 
 /// The kind of run to generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -6,7 +6,6 @@ use super::property::{Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use bytes::Bytes;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_core::types::chain_update::Update;
 use quorate_core::types::id::{PartitionRef, RequestId};
@@ -17,13 +16,13 @@ pub(crate) enum ChainEvent<'a> {
     /// A client starts an operation, when a correct wall clock reads `at`.
     OpStarted { op: u32, key: usize, request: ChainRequest, at: Hlc },
     /// A coordinator, whose cluster has this version, runs a call under a request ID.
-    Accepted { call: usize, request_id: RequestId, version: ClusterVersion },
+    Accepted { call: usize, request_id: RequestId },
     /// The node that an update's version names writes it. `is_current` says whether it is the head in that epoch.
     Sequenced { chain: PartitionRef, sequenced: Sequenced, is_current: bool, at: u64 },
     /// A tail commits the chain's next position, where it holds this update.
     Committed { chain: PartitionRef, update: Option<&'a Update>, at: u64 },
     /// A coordinator, whose cluster has this version, answers a call.
-    Answered { node: usize, call: usize, response: &'a ClientResponse, version: ClusterVersion },
+    Answered { node: usize, call: usize, response: &'a ClientResponse },
     /// An operation ends. `before` is the key's earlier value, if the client was shown it.
     OpEnded { op: u32, has_failed: bool, before: Option<Option<Bytes>> },
     /// A joining member stores a copy of a key's record.
@@ -49,13 +48,9 @@ impl Oracles {
         };
         match event {
             ChainEvent::OpStarted { op, key, request, at } => self.chain_log.on_op_started(op, key, request, at),
-            ChainEvent::Accepted { call, request_id, version } => {
-                let Some((op, key)) = chain_op(call) else { return };
-                violations.record(
-                    key,
-                    op,
-                    self.chain_log.on_accepted(op, request_id, version == ClusterVersion::INITIAL),
-                );
+            ChainEvent::Accepted { call, request_id } => {
+                let Some((op, _)) = chain_op(call) else { return };
+                self.chain_log.on_accepted(op, request_id);
             }
             ChainEvent::Sequenced { chain, sequenced, is_current, at } => {
                 let may_be_trusted = self.clocks.may_be_trusted(sequenced.head.node);
@@ -65,11 +60,11 @@ impl Oracles {
                 let (result, key, op) = self.chain_log.on_committed(chain, update, at);
                 violations.record(key, op, result);
             }
-            ChainEvent::Answered { node, call, response, version } => {
+            ChainEvent::Answered { node, call, response } => {
                 let Some((op, key)) = chain_op(call) else { return };
                 violations.record(key, op, self.chain_log.check_response(op, response));
-                if response.outcome == Outcome::Refused(RequestRefusal::NoExpiry) && version > ClusterVersion::INITIAL {
-                    let message = format!("{} refused a TTL or a transaction at version {version}", node_id_at(node));
+                if response.outcome == Outcome::Refused(RequestRefusal::NoExpiry) {
+                    let message = format!("{} refused a TTL or a transaction", node_id_at(node));
                     violations.record(key, op, fail_check(Property::JustifiedRefusal, message));
                 }
             }

@@ -3,7 +3,6 @@
 use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::effect::{ClientResponse, Outcome};
 use quorate_core::types::id::{LogPosition, PartitionRef, StoreToken};
 use quorate_traces::{FaultRecord, TriggeredFault};
@@ -56,8 +55,8 @@ pub(crate) enum Event {
     Scan { scan: u32, planned_at: u64, request: u32, step: ScanStep },
     /// The configuration service checks whether it can proceed.
     ServiceStep,
-    /// The cluster tries to finalize its version.
-    Finalize(ClusterVersion),
+    /// The cluster tries to finalize version 4.
+    Finalize,
     /// The configuration service notifies a node of a change.
     Notify { node: u32 },
     /// The transports check which peers are reachable. `count` numbers these checks.
@@ -174,7 +173,7 @@ impl Event {
             Self::Notify { node } => encode(24, u64::from(*node), 0),
             Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
             Self::Closed { node, peer, .. } => encode(40, u64::from(*node), u64::from(*peer)),
-            Self::Finalize(_) => encode(26, 0, 0),
+            Self::Finalize => encode(26, 0, 0),
             Self::FrontendInput { index, node } => encode(41, u64::from(*node), u64::from(*index)),
             Self::FrontendEnd { .. } => encode(42, 0, 0),
             Self::Triggered { node, ops, .. } => encode(31, u64::from(*node), u64::from(*ops)),
@@ -220,7 +219,7 @@ impl Event {
             | Self::Notify { .. }
             | Self::CheckReachability { .. }
             | Self::Heal
-            | Self::Finalize(_)
+            | Self::Finalize
             | Self::Scan { .. }
             | Self::Triggered { .. }
             | Self::TriggerEnds { .. }
@@ -257,7 +256,7 @@ impl Event {
             | Self::ServiceStep
             | Self::CheckReachability { .. }
             | Self::Heal
-            | Self::Finalize(_)
+            | Self::Finalize
             | Self::Scan { .. }
             | Self::Triggered { .. }
             | Self::TriggerEnds { .. }

@@ -35,7 +35,7 @@
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
 //! | recorded_settings.rs | the settings of a machine that the Raft log keeps |
-//! | finalization.rs | the steps to later cluster versions, in plans without operator steps |
+//! | finalization.rs | the step to cluster version 4, in plans without operator steps |
 //! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
 //! | phases/ | the phases of a run: faults, then healing, then quiescence |
 //! | mod.rs | the event loop |
@@ -154,10 +154,10 @@ impl World {
             checkpoint_buffer: Vec::new(),
             cx,
         };
-        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, plan)?;
+        world.service.operations = operations::Operations::new(&mut world.cx, plan)?;
         world.backlog = BacklogProbe::new(&world.cx, world.hosts.gc_delay);
         world.clients.scans.check(plan)?;
-        finalization::prepare(&mut world.cx, &mut world.hosts, plan);
+        finalization::prepare(&mut world.cx, plan)?;
         world.schedule_plan();
         world.hosts.start_all(&mut world.cx);
         world.hosts.report_conditions(&mut world.cx);
@@ -297,7 +297,7 @@ impl World {
                 }
             }
             Event::ServiceStep => service.step(cx, clients, hosts),
-            Event::Finalize(version) => finalization::attempt(cx, hosts, service, version),
+            Event::Finalize => finalization::attempt(cx, hosts, service),
             Event::Notify { node } => {
                 if let Some(input) = service.notify(cx, hosts, node as usize) {
                     hosts.feed_input(cx, node as usize, input);

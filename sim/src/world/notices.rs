@@ -4,7 +4,6 @@ use super::context::{Context, NodeOutput};
 use super::machine::hosts::Hosts;
 use crate::action::Action;
 use crate::oracle::{ChainEvent, Observation, ServiceEvent};
-use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::io::effect::{
     ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, PhaseKind,
@@ -45,8 +44,8 @@ impl Hosts {
                 });
             }
             Notice::Chain(ChainNotice::Begun { call, request_id }) => {
-                let (call, version) = (call.sequence as usize, version_of(self.all[node].cluster()));
-                cx.observe(Observation::Chain(ChainEvent::Accepted { call, request_id, version }));
+                let call = call.sequence as usize;
+                cx.observe(Observation::Chain(ChainEvent::Accepted { call, request_id }));
             }
             Notice::Chain(ChainNotice::Ordered { key, version, is_met, .. }) => {
                 let description = if is_met {
@@ -209,8 +208,4 @@ fn on_clock_notice(cx: &mut Context, node: usize, notice: &ClockNotice) {
         cx.observe(Observation::ClockDistrusted);
         [FaultKind::ClockSkew, FaultKind::ClockStep].into_iter().for_each(|kind| cx.fault_had_effect(kind));
     }
-}
-
-pub(super) fn version_of(cluster: Option<&ClusterState>) -> ClusterVersion {
-    cluster.map_or(ClusterVersion::INITIAL, ClusterState::version)
 }

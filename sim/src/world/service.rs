@@ -21,6 +21,7 @@
 use super::clients::Clients;
 use super::context::{Context, NodeOutput};
 use super::event::Event;
+use super::machine::host::first_version;
 use super::machine::hosts::Hosts;
 use super::operations::Operations;
 use super::operator;
@@ -84,6 +85,8 @@ impl ConfigService {
     pub(crate) fn new(cx: &Context, bootstrap: &BootstrapConfig) -> Self {
         let plan = cx.plan.shape.service.clone();
         let machines = cx.plan.shape.cluster.machines() as usize;
+        let mut cluster = ClusterState::bootstrapped(bootstrap.clone());
+        cluster.assume_finalized(first_version(&cx.plan));
         Self {
             stage: match plan.as_ref().is_some_and(|plan| !plan.moves_nothing) {
                 true => ReplacementStage::Waiting,
@@ -91,7 +94,7 @@ impl ConfigService {
             },
             replaces_disks: plan.as_ref().is_some_and(|plan| plan.mends),
             plan,
-            cluster: ClusterState::bootstrapped(bootstrap.clone()),
+            cluster,
             changes: Vec::new(),
             applied_epochs: vec![ClusterState::BOOTSTRAP_EPOCH; machines],
             is_notifying: vec![false; machines],

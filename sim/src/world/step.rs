@@ -5,13 +5,12 @@ use super::event::CallResult;
 use super::machine::host::{Host, Process};
 use super::machine::hosts::Hosts;
 use super::machine::votes::RaftPromise;
-use super::notices::version_of;
 use super::probes::merkle::hashes_in_request;
 use super::store_ops::CompletedOps;
 use crate::action::{Action, describe_with_variant};
-use crate::oracle::{ChainEvent, NodeEvent, Observation, Property, ServiceEvent, is_epoch_mismatch};
-use quorate_core::cluster::ClusterState;
-use quorate_core::io::effect::{ClientResponse, ClockNotice, Notice, Outcome};
+use crate::oracle::{ChainEvent, NodeEvent, Observation, Property, ServiceEvent, is_epoch_mismatch, node_id_at};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::effect::{ClientResponse, ClockNotice, Notice, Outcome, Unavailable};
 use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
 use quorate_core::io::storage_op::StoreOutcome;
 use quorate_core::types::id::{CallId, NodeId, Owner};
@@ -294,8 +293,13 @@ fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call:
         let event = ServiceEvent::Answered { call: number, outcome: &response.outcome, cluster };
         cx.observe(Observation::Service { at: cx.now, event });
     }
-    let version = version_of(cluster);
-    cx.observe(Observation::Chain(ChainEvent::Answered { node, call: number, response: &response, version }));
+    cx.observe(Observation::Chain(ChainEvent::Answered { node, call: number, response: &response }));
+    let is_refused = matches!(response.outcome, Outcome::Unavailable(Unavailable::Starting | Unavailable::Blank));
+    if let Some(cluster) = cluster.filter(|cluster| cluster.version() < ClusterVersion(3) && !is_refused) {
+        let reason =
+            format!("{} answered {:?} at cluster version {}", node_id_at(node), response.outcome, cluster.version());
+        cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
+    }
     if op.is_some() {
         cx.outputs.push(NodeOutput::Reply { call: number as u32, reply: CallResult::Response(Box::new(response)) });
     }

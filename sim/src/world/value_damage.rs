@@ -7,7 +7,6 @@ use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
 use crate::oracle::{Observation, Property};
 use quorate_core::Input;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::{Key, PartitionRef};
 use quorate_core::types::row::Row;
 use quorate_core::types::version::Record;
@@ -16,10 +15,6 @@ impl Hosts {
     /// Damages one of a node's values, with the probability that the plan gives.
     pub(super) fn maybe_damage_value(&mut self, cx: &mut Context, node: usize) {
         if self.value_damage == 0 || self.all[node].rng.below(1_000_000) >= u64::from(self.value_damage) {
-            return;
-        }
-        // A repair needs the scans of version 2.
-        if self.all[node].cluster().is_none_or(|cluster| cluster.version() == ClusterVersion::INITIAL) {
             return;
         }
 

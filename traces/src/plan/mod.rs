@@ -53,13 +53,13 @@ pub struct Plan {
     pub triggers: Vec<TriggerPlan>,
     /// Members that fail for good at the end of the run. The others must serve as the status and `can-stop` claim.
     pub outages: Vec<OutagePlan>,
-    /// The earliest time at which the cluster finalizes version 2, as a new cluster does. Attempts end when the faults heal.
-    /// Without it or an operator, the cluster stays at version 1.
-    pub finalize_at: Option<u64>,
-    /// If set, the machines run a build that supports cluster version 3 rather than 2, and a cluster without an operator
-    /// finalizes it from this time on.
-    pub version3_at: Option<u64>,
-    /// The same for cluster version 4.
+    /// If set, the metadata begins at this cluster version, 1 or 2, and the cluster serves only once its leader has
+    /// finalized version 3. A new cluster begins at 1. It needs a Raft log.
+    pub first_version: Option<u32>,
+    /// No node builds an index before this time, so its disk then holds data without one, like a disk of version 1.
+    pub unindexed_until: Option<u64>,
+    /// If set, the machines support cluster version 4. A cluster without an operator finalizes it from this time on, until
+    /// the faults heal. At time 0 and without `first_version`, the metadata begins at 4. Otherwise a run is at version 3.
     pub version4_at: Option<u64>,
     /// If set, the machines are connected like real ones, and must be as available as the manual says.
     pub realistic: Option<RealisticPlan>,
@@ -82,7 +82,7 @@ pub struct Plan {
     pub value_damage_per_million: Option<u32>,
     /// A disk that a fault slows down by this many microseconds or more completes nothing until that fault ends.
     pub disks_hang_from: Option<u64>,
-    /// If set, the nodes collect tombstones of this age, once the cluster has version 2.
+    /// If set, the nodes collect tombstones of this age.
     pub gc_delay: Option<u64>,
     /// The nodes' `cluster.down_after`. It takes the place of that in [`Self::realistic`].
     pub down_after: Option<u64>,
@@ -135,8 +135,8 @@ impl Plan {
             transactions: Vec::new(),
             triggers: Vec::new(),
             outages: Vec::new(),
-            finalize_at: None,
-            version3_at: None,
+            first_version: None,
+            unindexed_until: None,
             version4_at: None,
             realistic: None,
             layout: None,

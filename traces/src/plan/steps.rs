@@ -86,6 +86,8 @@ impl WorkloadStep {
             | Self::SendQueue { .. }
             | Self::ChainMembersMin(_)
             | Self::DefaultCounts {}
+            | Self::FirstVersion(_)
+            | Self::Unindexed { .. }
             | Self::OwnChainMembersMin { .. }
             | Self::ChainClientsMax(_)
             | Self::ValueLimit { .. }
@@ -158,8 +160,8 @@ impl Plan {
             transactions,
             triggers,
             outages,
-            finalize_at,
-            version3_at,
+            first_version,
+            unindexed_until,
             version4_at,
             realistic,
             layout,
@@ -194,8 +196,8 @@ impl Plan {
         steps.extend(transactions.iter().cloned().map(W::Transaction));
         steps.extend(triggers.iter().cloned().map(W::Trigger));
         steps.extend(outages.iter().copied().map(W::Outage));
-        steps.extend(finalize_at.map(|at| W::Finalize { at }));
-        steps.extend(version3_at.map(|at| W::Version3 { at }));
+        steps.extend(first_version.map(W::FirstVersion));
+        steps.extend(unindexed_until.map(|until| W::Unindexed { until }));
         steps.extend(version4_at.map(|at| W::Version4 { at }));
         steps.extend(realistic.map(W::Realistic));
         steps.extend(layout.clone().map(W::Layout));
@@ -234,8 +236,10 @@ impl Plan {
             W::Transaction(value) => self.transactions.push(value),
             W::Trigger(value) => self.triggers.push(value),
             W::Outage(value) => self.outages.push(value),
-            W::Finalize { at } => _ = self.finalize_at.get_or_insert(at),
-            W::Version3 { at } => _ = self.version3_at.get_or_insert(at),
+            // Every run has these versions from its start.
+            W::Finalize { .. } | W::Version3 { .. } => {}
+            W::FirstVersion(value) => _ = self.first_version.get_or_insert(value),
+            W::Unindexed { until } => _ = self.unindexed_until.get_or_insert(until),
             W::Version4 { at } => _ = self.version4_at.get_or_insert(at),
             W::Realistic(value) => _ = self.realistic.get_or_insert(value),
             W::Layout(value) => _ = self.layout.get_or_insert(value),

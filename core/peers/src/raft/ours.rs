@@ -4,7 +4,7 @@
 //! affect the voter set.
 
 use super::{CommittedEntry, RaftVoter};
-use quorate_core::cluster::{Change, ClusterRow, Entry};
+use quorate_core::cluster::{Change, ClusterRow, ClusterVersion, Entry};
 use quorate_core::io::message::Message;
 use quorate_core::io::storage_op::{Fact, Step, StoreOp};
 use quorate_core::storage::store::{self, MapTree};
@@ -16,6 +16,8 @@ use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, VecDeque};
 
 const TICK: Duration = Duration::from_millis(10);
+/// Finalized since bootstrap, so that the log has no entry for it.
+const VERSION: ClusterVersion = ClusterVersion::LATEST;
 /// The member that never joins.
 const ABSENT_MEMBER: NodeId = NodeId(100);
 
@@ -48,7 +50,9 @@ impl QuorateVoter {
             .expect("the bootstrap configuration is valid");
         let new_voter = |id: u32| Self {
             id: NodeId(id),
-            node: Some(Node::bootstrap(NodeId(id), bootstrap.clone(), config(), u64::from(id))),
+            node: Some(
+                Node::bootstrap(NodeId(id), bootstrap.clone(), config(), u64::from(id)).with_bootstrap_version(VERSION),
+            ),
             disk: MapTree::default(),
             stores: VecDeque::new(),
             now: Instant::ZERO,
@@ -190,7 +194,8 @@ impl RaftVoter for QuorateVoter {
         let durable = store::facts(&self.disk).expect("the disk is intact");
         self.starts += 1;
         let seed = u64::from(self.id.0) + 100 * self.starts;
-        self.node = Some(Node::recover(config(), seed, &durable, LogPosition(self.disk.applied().0)));
+        let node = Node::recover(config(), seed, &durable, LogPosition(self.disk.applied().0));
+        self.node = Some(node.with_bootstrap_version(VERSION));
         self.handle(Input::Tick);
     }
 

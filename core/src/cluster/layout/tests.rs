@@ -117,7 +117,7 @@ fn rows_have_golden_bytes() {
 fn forwarded_levels_have_golden_bytes() {
     let default = Scaling::DefaultWrite(keyspace().quorums());
     let levels = [("default", default), ("majority", Scaling::Majority), ("all", Scaling::All)];
-    let write = |scaling: Scaling| forwarded_write(scaling.to_forwarded(Need::Replicas(2), ClusterVersion(2)));
+    let write = |scaling: Scaling| forwarded_write(scaling.to_forwarded(Need::Replicas(2)));
     assert_golden("forward", levels.map(|(name, scaling)| (name, write(scaling))));
 }
 

@@ -155,7 +155,6 @@ impl Outcome {
     pub fn page(&self) -> Result<&ScanPage, ScanError> {
         match self {
             Self::Page(page) => Ok(page),
-            Self::Refused(RequestRefusal::ScanNeedsUpgrade) => Err(ScanError::NeedsUpgrade),
             Self::Refused(RequestRefusal::InvalidCursor) => Err(ScanError::InvalidCursor),
             _ => Err(ScanError::Failed),
         }
@@ -246,8 +245,7 @@ pub enum RequestRefusal {
         /// The current number of siblings.
         values: usize,
     },
-    /// The keyspace does not support TTLs, or it is a chain and the cluster is still at version 1, which also has no
-    /// transactions.
+    /// The keyspace does not support TTLs.
     NoExpiry,
     /// The level counts only replicas in the coordinator's region, and the key has none there.
     NoLocalReplicas,
@@ -261,8 +259,6 @@ pub enum RequestRefusal {
     /// The operation id is at or below this coordinator's eviction watermark, so the operation may already have been
     /// executed.
     IdTooOld,
-    /// A scan needs cluster version 2.
-    ScanNeedsUpgrade,
     /// The cursor names a partition that this cluster does not have, or that the query excludes.
     InvalidCursor,
     /// The chain has evicted the client id. This attempt has no effect, but an earlier one may have been executed.

@@ -169,28 +169,9 @@ pub struct ChainId {
 impl ChainMessage {
     /// Returns the lowest cluster version that understands this message.
     pub fn min_version(&self) -> ClusterVersion {
-        if matches!(self, Self::Answer { answer: ChainAnswer::IdReused, .. }) {
-            return ClusterVersion(3);
-        }
-        if matches!(self, Self::Append { update, .. } if update.request_hash.is_some())
-            || matches!(self, Self::Rows { base, .. } if base.clients.iter().any(|(_, it)| it.has_request_hash()))
-        {
-            return ClusterVersion(4);
-        }
-        ClusterVersion::needed_if(match self {
-            Self::Order { write, .. } => !matches!(**write, ChainWrite::Attempt(_)),
-            Self::Answer { answer, .. } => matches!(answer, ChainAnswer::Expiring(_)),
-            Self::Append { update, .. } => update.expiry.is_some(),
-            Self::Rows { rows, .. } => rows.iter().any(|(_, record)| record.earliest_expiry().is_some()),
-            Self::Read { .. }
-            | Self::Committed { .. }
-            | Self::Ready { .. }
-            | Self::Confirm { .. }
-            | Self::Confirmed { .. }
-            | Self::Knock { .. }
-            | Self::Fetch { .. }
-            | Self::Behind { .. } => false,
-        })
+        let has_request_hash = matches!(self, Self::Append { update, .. } if update.request_hash.is_some())
+            || matches!(self, Self::Rows { base, .. } if base.clients.iter().any(|(_, it)| it.has_request_hash()));
+        if has_request_hash { ClusterVersion(4) } else { ClusterVersion::OLDEST_SERVED }
     }
 
     /// Returns whether the message shows that its sender receives messages. Other messages may come from a node that

@@ -46,7 +46,7 @@ pub use replica::{
 pub use scan::{ScanKind, ScanMessage};
 pub use stream::{StreamKind, StreamMessage};
 
-use crate::cluster::{ClusterVersion, ForwardedLevel};
+use crate::cluster::ClusterVersion;
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition};
 use crate::types::version::Hlc;
 use kind::protocols;
@@ -122,20 +122,9 @@ impl Body {
             | Self::Forward(ForwardMessage::Ended { end: ForwardOutcome::NothingRemoved { .. }, .. }) => {
                 ClusterVersion(4)
             }
-            Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
-            Self::Region(_) | Self::Disk(_) => ClusterVersion(3),
-            Self::Overlap(OverlapMessage::Prepare { update, .. }) if update.request_hash.is_some() => ClusterVersion(4),
             Self::Overlap(message) => message.min_version(),
             Self::Chain(message) => message.min_version(),
             Self::ConfigLog(message) => message.min_version(),
-            Self::Configuration(ConfigurationMessage::Newer { config })
-            | Self::Hint(HintMessage::Moved { config })
-            | Self::ReplicaReply(ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. }) => {
-                config.min_version()
-            }
-            Self::Forward(ForwardMessage::Write { need, .. }) => {
-                ClusterVersion::needed_if(!matches!(need, ForwardedLevel::Fixed(_)))
-            }
             Self::Identity(_)
             | Self::Configuration(_)
             | Self::Replica(_)
@@ -143,7 +132,12 @@ impl Body {
             | Self::Forward(_)
             | Self::Hint(_)
             | Self::Repair(_)
-            | Self::Membership(_) => ClusterVersion::INITIAL,
+            | Self::Membership(_)
+            | Self::Scan(_)
+            | Self::Gc(_)
+            | Self::Stream(_)
+            | Self::Region(_)
+            | Self::Disk(_) => ClusterVersion::OLDEST_SERVED,
         }
     }
 

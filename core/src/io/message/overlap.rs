@@ -67,7 +67,8 @@ impl OverlapMessage {
     /// Returns the lowest cluster version that understands this message.
     pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::Prepare { .. } | Self::Verify { .. } | Self::Verified { .. } => ClusterVersion(3),
+            Self::Prepare { update, .. } if update.request_hash.is_some() => ClusterVersion(4),
+            Self::Prepare { .. } | Self::Verify { .. } | Self::Verified { .. } => ClusterVersion::OLDEST_SERVED,
             Self::Compare { .. } | Self::Compared { .. } => ClusterVersion(4),
         }
     }

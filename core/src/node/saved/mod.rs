@@ -154,6 +154,7 @@ saved_node! {
         is_disk_avoided: bool = shared.is_disk_avoided,
         heartbeat_answers: BTreeMap<NodeId, Instant> = shared.heartbeat_answers,
         value_waits: state::value_waits::ValueWaits = shared.value_waits,
+        needs_served_version: bool = shared.needs_served_version,
     }
     {
         let config = Config {
@@ -171,7 +172,7 @@ saved_node! {
                 damaged_partitions, next_expiry, to_self, lease_guard, recoveries, lease_renewals, round_trips,
                 restart, stream_windows, full_disks, outages, write_times, faulty_disks, unstored_chains,
                 straggler_deadlines, one_way_peers, link_queues, damaged_values, last_request_at, broken_disks,
-                is_disk_avoided, heartbeat_answers, value_waits,
+                is_disk_avoided, heartbeat_answers, value_waits, needs_served_version,
                 rebuilds: state::rebuilds::Rebuilds { screened, paid_at },
                 local_partitions: Default::default(),
             },

@@ -47,9 +47,8 @@ impl Admission {
         let member = survey.require_member(&self.name)?;
         self.was_member = true;
         let lacks_report = self.is_up_without_report(poll, member);
-        // Success needs the node's own report or a member's evidence, and a count of its replicas that are not in sync.
-        let is_admitted = Self::reports_serving(poll, member)
-            || lacks_report && survey.is_seen_serving(member.id) && member.rebuilding.is_some();
+        // Success needs the node's own report or a member's evidence.
+        let is_admitted = Self::reports_serving(poll, member) || lacks_report && survey.is_seen_serving(member.id);
         // Reports lag behind an admission, so a conflict counts only if it lasts.
         let conflict = self.conflict(poll, member);
         let is_lasting = self.conflicting.has_lasted(conflict.is_some(), poll.now, poll.timeouts.detection);
@@ -113,7 +112,7 @@ impl Admission {
         let (survey, timeouts) = (poll.survey, poll.timeouts);
         self.was_absent |= survey.is_from_member();
         let newcomer = survey.newcomers.iter().find(|newcomer| newcomer.name == self.name);
-        // A member of release 0.1.0 does not check this itself.
+        // Waiting cannot resolve such a conflict, so it is reported at once.
         if let Some(newcomer) = newcomer {
             let members = survey.members.iter().map(|member| (member.name.as_str(), member.address.as_str()));
             check_identity(&newcomer.name, &newcomer.address, members)?;

@@ -1,7 +1,7 @@
 //! Online changes: commits amendments, and waits until the members have applied them and the data has moved.
 
 use super::{Outcome, Poll};
-use crate::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
+use crate::cluster::{Amendment, ClusterState};
 use crate::operator::instruction::Instruction;
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
@@ -33,10 +33,6 @@ impl Amendments {
     pub(super) fn poll(&mut self, poll: &mut Poll<'_>) -> Result<Outcome, Refusal> {
         let survey = poll.survey;
         let Some(state) = survey.state.as_ref().filter(|_| survey.is_current()) else {
-            let mut serving = survey.members.iter().filter(|member| member.is_serving()).flat_map(|it| &it.node);
-            if serving.any(|node| node.supported_version == ClusterVersion::INITIAL) {
-                return Err(Refusal::Amendment(AmendmentError::NeedsUpgrade));
-            }
             return poll.wait_for_metadata((self.committed == self.all.len()).then_some(0));
         };
         if !self.all[..self.committed].iter().all(|amendment| state.is_in_effect(amendment)) {

@@ -300,7 +300,7 @@ impl Repair {
             until: resume.as_ref().map(key),
             keys,
         };
-        if resume.is_none() && cx.shared.uses_indexes() {
+        if resume.is_none() {
             *leaves = [0; 4];
         }
         *after = resume;
@@ -315,8 +315,7 @@ impl Repair {
         // In any other stage, the reply is a duplicate.
         let Stage::Listed { departure, bytes } = partition.stage else { return };
         diff.window.on_ack(cx.link(from), cx.instant(), departure, bytes);
-        // At cluster version 1, every list covers all differing leaves.
-        if partition.after.is_some() || partition.leaves != [0; 4] && cx.shared.uses_indexes() {
+        if partition.after.is_some() || partition.leaves != [0; 4] {
             partition.stage = Stage::Queued;
         } else {
             diff.partitions.remove(index);

@@ -1,10 +1,10 @@
 //! Anti-entropy: replicas compare Merkle hashes in the background and repair any difference, whatever its cause and
 //! whether or not the key is read.
 //!
-//! Each node compares itself with its co-replicas in turn (at cluster version 1, with every member), by sending 16
-//! hashes that cover all partitions that both replicate. If the peer's hashes match, the round ends. Otherwise the
-//! comparison narrows to the differing partitions, then to their leaves, then to the keys. For each key that one side
-//! lacks, a hint is created, and hinted handoff delivers the record.
+//! Each node compares itself with its co-replicas in turn, by sending 16 hashes that cover all partitions that both
+//! replicate. If the peer's hashes match, the round ends. Otherwise the comparison narrows to the differing partitions,
+//! then to their leaves, then to the keys. For each key that one side lacks, a hint is created, and hinted handoff
+//! delivers the record.
 //!
 //! | file | contents |
 //! |---|---|
@@ -28,7 +28,6 @@ mod comparison;
 mod diff;
 mod leaf_scan;
 
-use crate::cluster::ClusterVersion;
 use crate::io::effect::RepairNotice;
 use crate::io::message::{Body, PartitionAtEpoch, RepairMessage, Root};
 use crate::io::storage_op::{StoreError, StoreOp, StoreOutcome};
@@ -170,7 +169,7 @@ impl Repair {
         let mut members: Vec<NodeId> =
             cx.shared.cluster.members().map(|member| member.id).filter(is_candidate).collect();
         self.requested_peers.retain(|node| members.contains(node));
-        if self.requested_peers.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {
+        if self.requested_peers.is_empty() {
             let co_replicas = co_replicas(cx);
             // The other members have nothing that could differ, and must not appear to be overdue for repair.
             let unrelated = members.extract_if(.., |node| !co_replicas.contains(node));
@@ -357,7 +356,7 @@ fn co_replicas(cx: &Context<'_>) -> BTreeSet<NodeId> {
 
 /// Returns whether a complete index can stand for a partition's data. That of a damaged one may describe lost rows.
 fn may_use_index(cx: &Context<'_>, partition: PartitionRef) -> bool {
-    cx.shared.uses_indexes() && !cx.shared.damaged_partitions.contains_key(&partition)
+    !cx.shared.damaged_partitions.contains_key(&partition)
 }
 
 /// Returns the hashed partitions of which this node and `peer` are both in-sync replicas, with no move in progress.

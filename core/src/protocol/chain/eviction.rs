@@ -1,12 +1,11 @@
 //! Chain membership decisions: proposals to exclude failed members and to readmit recovered ones.
 //!
 //! A member that does not respond for an election timeout, or longer across a slow link, is excluded. The proposal
-//! comes from the first live serving member, or from the predecessor whose updates go unanswered. From cluster version 3
-//! on, any member that has lost only one other proposes it too, a little later: the link between the two may be cut, and
-//! the other end may not reach the Raft leader. At any version, so does a member whose reads wait for one that it has not
-//! accepted. A member that responds but takes far too long per
-//! update is excluded too. Exclusions go through the Raft log ([`ClusterStep::Out`]), so two members that accuse each
-//! other cannot both succeed, and the minority side of a network partition cannot exclude any member.
+//! comes from the first live serving member, or from the predecessor whose updates go unanswered. Any member that has
+//! lost only one other proposes it too, a little later: the link between the two may be cut, and the other end may not
+//! reach the Raft leader. A member that responds but takes far too long per update is excluded too. Exclusions go
+//! through the Raft log ([`ClusterStep::Out`]), so two members that accuse each other cannot both succeed, and the
+//! minority side of a network partition cannot exclude any member.
 
 use super::Chain;
 use super::full_disk::is_full;
@@ -14,7 +13,7 @@ use super::half_failed::{has_wrong_head_clock, must_leave, must_not_blame};
 use super::link::{Link, LinkState};
 use super::members_min::{can_spare_member, is_short};
 use super::rejoin::Backoff;
-use super::timing::{SuccessorTimeouts, half, has_version_3};
+use super::timing::{SuccessorTimeouts, half};
 use crate::cluster::{ChainMembers, Change, PartitionChange, Stage as Move, Step as ClusterStep};
 use crate::io::message::ChainId;
 use crate::state::context::Context;
@@ -186,7 +185,6 @@ impl Chain {
         }
         // A member that has lost several others is more likely to be the faulty one.
         if let Some(failed) = link.members.all().find(|node| self.has_stayed_silent(cx, *node, timeout))
-            && (has_version_3(cx) || !cx.shared.accepted_peers.contains_key(&failed))
             && link.members.all().filter(has_failed).count() == 1
         {
             return Some(failed);

@@ -6,7 +6,6 @@
 use super::Chain;
 use super::link::Link;
 use super::members_min::{can_spare_member, is_short};
-use super::timing::has_version_3;
 use crate::cluster::Stage;
 use crate::state::context::{Context, NodeState};
 use crate::types::id::{NodeId, PartitionRef};
@@ -64,7 +63,6 @@ pub(super) fn has_wrong_head_clock(cx: &Context<'_>, partition: PartitionRef, li
     let [head, next, ..] = link.members.serving[..] else { return false };
     *reported_trust == Some(false)
         && head == *me
-        && has_version_3(cx)
         && can_spare_member(cx, partition)
         && link.members.all().all(|member| reachability.is_healthy(member) && !cx.shared.is_degraded(member))
         && clock_skew.is_better_than_local(next, cx.now, cluster, config)

@@ -14,7 +14,6 @@ use super::members_min::is_short_for;
 use super::pending::PendingUpdate;
 use super::read::stored_state;
 use super::retries::{RequestStatus, hashes_requests};
-use super::timing::has_version_3;
 use super::watch::version_without_record;
 use super::{Chain, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
@@ -97,10 +96,10 @@ impl Chain {
             RequestStatus::Forgotten { is_final: true } => {
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::ResultForgotten);
             }
-            RequestStatus::Reused { is_committed: true } if has_version_3(cx) => {
+            RequestStatus::Reused { is_committed: true } => {
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::IdReused);
             }
-            RequestStatus::Reused { is_committed: true } | RequestStatus::Unknown => {
+            RequestStatus::Unknown => {
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::Unknown);
             }
         }

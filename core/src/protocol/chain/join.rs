@@ -15,9 +15,9 @@ use super::full_disk::is_full;
 use super::link::{Joining, Link, LinkState, PendingCheckpoint};
 use super::page_write::PageWrite;
 use super::pending::WriteState;
-use super::timing::{check_interval, has_version_3, transit};
+use super::timing::{check_interval, transit};
 use super::{Chain, ReplicaInstance, StorePurpose};
-use crate::cluster::{Change, ClusterState, ClusterVersion};
+use crate::cluster::{Change, ClusterState};
 use crate::io::message::{Body, ChainMessage, JoinBase};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
@@ -130,7 +130,7 @@ impl Chain {
                 Self::start_confirmation(cx, link);
                 let committed = link.committed;
                 // The predecessor's updates were dropped here if it had the epoch first.
-                if has_version_3(cx) && link.chain.epoch > ClusterState::BOOTSTRAP_EPOCH {
+                if link.chain.epoch > ClusterState::BOOTSTRAP_EPOCH {
                     self.send_ready(cx, partition);
                 }
                 self.forward(cx, partition, committed);
@@ -338,7 +338,7 @@ impl Chain {
         cx.shared.rebuilds.on_received(cx.now.monotonic, cx.shared.config.rebuild_rate, bytes);
         steps.extend(rows.into_iter().map(merge));
         let resume = joining.end_of_chunk(resume);
-        if !steps.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {
+        if !steps.is_empty() {
             steps.extend(resume.clone().map(|last_key| joining.cursor_step(link.chain, last_key)));
         }
         self.write_page(cx, partition, PageWrite { steps, resume, has_checkpoint });

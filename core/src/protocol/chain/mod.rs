@@ -99,7 +99,7 @@ use read_queue::ReadRequest;
 use rejoin::Backoff;
 use requests::ChainRequest;
 use serde::{Deserialize, Serialize};
-use timing::{check_interval, has_version_3};
+use timing::check_interval;
 
 /// How long after the last read a member keeps renewing its read lease.
 const LEASE_RENEWAL_WINDOW: Duration = Duration::from_secs(1);
@@ -368,7 +368,7 @@ impl Chain {
             let partition = PartitionRef::new(chain.group, chain.partition);
             if matches!(message, Some(ChainMessage::Behind { .. })) {
                 self.on_peer_behind(cx, partition, from);
-            } else if matches!(message, Some(ChainMessage::Confirm { round: PROBE_ROUND, .. })) && has_version_3(cx) {
+            } else if matches!(message, Some(ChainMessage::Confirm { round: PROBE_ROUND, .. })) {
                 // The sender must not take this node for silent while it persists the configuration.
                 Self::send_keepalive(cx, partition, from);
             }

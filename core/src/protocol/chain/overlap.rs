@@ -20,13 +20,13 @@
 //! 3. A member that restarts as the head keeps all. They may have been acknowledged, and are otherwise safe to apply,
 //!    like any update of a failed head. One that has fewer than its successor leaves the chain (`comparison.rs`).
 //!
-//! It needs cluster version 3. State: each link's early updates (`early.rs`).
+//! State: each link's early updates (`early.rs`).
 
 use super::early::{EarlyStage, EarlyUpdates};
 use super::full_disk::is_full;
 use super::link::{Link, LinkState};
 use super::pending::{PendingUpdate, WriteState};
-use super::timing::{has_version_3, is_remote};
+use super::timing::is_remote;
 use super::{Chain, StorePurpose, chain_id};
 use crate::io::effect::FenceReason;
 use crate::io::message::{Body, ChainId, LinkId, OverlapMessage};
@@ -73,10 +73,7 @@ impl Chain {
     /// On the head, sends the update that it has just sequenced to the members that can store it early.
     pub(super) fn send_early(cx: &mut Context<'_>, link: &Link, at: u64) {
         let update = &link.updates[&at].update;
-        if !has_version_3(cx)
-            || link.flow.is_disk_fast
-            || cx.shared.config.limits.is_exceeded(Limit::EarlyUpdateBytes, update.bytes())
-        {
+        if link.flow.is_disk_fast || cx.shared.config.limits.is_exceeded(Limit::EarlyUpdateBytes, update.bytes()) {
             return;
         }
         let (of, head, follows_durable) = (link.chain, id_of(cx, link), link.stored + 1 == at);
@@ -101,8 +98,7 @@ impl Chain {
         let (partition, at) = (PartitionRef::new(of.group, of.partition), update.sequence());
         // In every case below that ignores it, the update still arrives through the chain.
         let Some(link) = self.links.get_mut(&partition).filter(|link| link.chain == of) else { return };
-        let is_usable = has_version_3(cx)
-            && link.stage == LinkState::Open
+        let is_usable = link.stage == LinkState::Open
             && link.members.head() == Some(from)
             && link.failing_since.is_none()
             && !is_full(cx)
@@ -173,9 +169,7 @@ impl Chain {
 
     /// Asks the predecessor about the loaded updates that may be early ones. Returns `false` if none needs that.
     pub(super) fn request_verification(cx: &mut Context<'_>, link: &mut Link) -> bool {
-        let Some(predecessor) = link.members.predecessor(cx.shared.me).filter(|_| has_version_3(cx)) else {
-            return false;
-        };
+        let Some(predecessor) = link.members.predecessor(cx.shared.me) else { return false };
         let digests: Vec<u64> = link.unverified(&cx.shared.config.limits).map(Update::digest).collect();
         if digests.is_empty() {
             return false;

@@ -1,11 +1,11 @@
 //! Probes of single links: which peers answer this node's chain messages.
 //!
 //! The transport and SWIM cannot tell. SWIM takes a peer for alive if any node reaches it, and the transport hears from
-//! a peer that receives nothing. A peer is *silent* from an unanswered message until its next answer. From cluster
-//! version 3 on, a silent member of a local chain is probed at every check, until it answers or is excluded.
+//! a peer that receives nothing. A peer is *silent* from an unanswered message until its next answer. A silent member
+//! of a local chain is probed at every check, until it answers or is excluded.
 
 use super::Chain;
-use super::timing::{has_version_3, reply_timeout, transit};
+use super::timing::{reply_timeout, transit};
 use crate::io::message::{Body, ChainId, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -65,9 +65,8 @@ impl Chain {
         }
 
         let chain = link.chain;
-        let is_suspect = |member: &NodeId| {
-            link.members.head() == Some(*member) || has_version_3(cx) && !cx.shared.accepted_peers.contains_key(member)
-        };
+        let is_suspect =
+            |member: &NodeId| link.members.head() == Some(*member) || !cx.shared.accepted_peers.contains_key(member);
         let suspects: Vec<NodeId> =
             link.members.all().filter(|member| *member != cx.shared.me).filter(is_suspect).collect();
         for suspect in suspects {
@@ -81,7 +80,7 @@ impl Chain {
     pub(super) fn refresh_contacts(&mut self, cx: &mut Context<'_>, members: &BTreeMap<NodeId, ChainId>, bytes: usize) {
         for (&member, &chain) in members {
             let is_silent = self.contacts.get(&member).is_some_and(|contact| contact.silence.is_some());
-            if has_version_3(cx) && (is_silent || !cx.shared.reachability.is_reachable(member)) {
+            if is_silent || !cx.shared.reachability.is_reachable(member) {
                 self.record_silence(cx, member);
                 self.probe(cx, member, chain, Duration::ZERO);
             }
@@ -121,7 +120,7 @@ impl Chain {
     pub(super) fn is_suspected(&self, cx: &Context<'_>, peer: NodeId) -> bool {
         !cx.shared.reachability.is_reachable(peer)
             || peer != cx.shared.me && cx.shared.is_link_slow(peer)
-            || has_version_3(cx) && self.contacts.get(&peer).is_some_and(|contact| contact.is_suspected)
+            || self.contacts.get(&peer).is_some_and(|contact| contact.is_suspected)
     }
 
     /// Returns whether a peer has been probed within the last `period`.

@@ -1,12 +1,11 @@
 //! Rejoin requests: an excluded replica asks the last serving member to readmit it.
 //!
-//! From cluster version 3 on, it asks only while every serving member answers its probes. Otherwise one end of a cut
-//! link would be readmitted and excluded again without end, and stall the chain each time. If it is excluded again soon
-//! after a join anyway, it waits twice as long as before.
+//! It asks only while every serving member answers its probes. Otherwise one end of a cut link would be readmitted and
+//! excluded again without end, and stall the chain each time. If it is excluded again soon after a join anyway, it
+//! waits twice as long as before.
 
 use super::full_disk::{is_full, lacks_space};
 use super::members_min::is_short;
-use super::timing::has_version_3;
 use super::{Chain, chain_id};
 use crate::cluster::Stage as Move;
 use crate::io::message::{Body, ChainMessage};
@@ -38,7 +37,7 @@ impl Chain {
         let (now, me, timeout) = (cx.instant(), cx.shared.me, cx.shared.config.election_timeout);
         let longest = timeout.times(BACKOFF_TIMEOUTS_MAX);
         // One fault excludes this node from many chains, and counts once.
-        if !has_version_3(cx) || joined_at.is_none_or(|at| now >= at + longest) || self.is_backing_off(cx, me) {
+        if joined_at.is_none_or(|at| now >= at + longest) || self.is_backing_off(cx, me) {
             return;
         }
         let previous = self.rejoin_backoff.get(&me).filter(|backoff| now < backoff.until + longest);
@@ -68,14 +67,14 @@ impl Chain {
 
         // A full batch is repeated if its probes are new. Their answers might be too old by its next turn.
         let is_full = batch.len() == cx.shared.config.limits.get(Limit::RejoinRequests);
-        if !(is_full && has_version_3(cx) && batch.iter().any(|partition| self.needs_probes(cx, *partition))) {
+        if !(is_full && batch.iter().any(|partition| self.needs_probes(cx, *partition))) {
             self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
         }
         for partition in batch {
             let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             let (serving, is_settled) = (replicas.chain().serving, replicas.stage() == Move::Settled);
             if let Some(&last) = serving.last().filter(|_| is_settled)
-                && (!has_version_3(cx) || self.reaches_all(cx, partition, &serving))
+                && self.reaches_all(cx, partition, &serving)
             {
                 let chain = chain_id(&cx.shared.cluster, partition);
                 cx.send(last, Body::Chain(ChainMessage::Knock { of: chain }));

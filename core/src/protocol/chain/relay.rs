@@ -5,10 +5,9 @@
 //! from its coordinator is passed on, so none can circle. A read is relayed in the same way if the coordinator reaches
 //! no serving member.
 //!
-//! Coordinators use relays from cluster version 3 on. State: none.
+//! State: none.
 
 use super::Chain;
-use super::timing::has_version_3;
 use crate::io::message::{Body, ChainAnswer, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -30,7 +29,7 @@ impl Chain {
         tries: u32,
     ) -> Option<NodeId> {
         // No node reaches it. A write that is never sent fails with a definite outcome.
-        if !has_version_3(cx) || cx.shared.reachability.down_members().any(|down| down == target) {
+        if cx.shared.reachability.down_members().any(|down| down == target) {
             return None;
         }
         let others = cx.shared.cluster.members().map(|member| member.id);

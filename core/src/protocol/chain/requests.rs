@@ -11,12 +11,9 @@
 use super::Chain;
 use super::faulty_disk::{ask_for_newer, route};
 use super::full_disk::lacks_space;
-use super::link::{LinkState, WriteRequest};
 use super::members_min::{is_short_for, serving_and_needed};
 use super::probes::PROBE_ROUND;
-use super::retries::RequestStatus;
-use super::timing::{check_interval, has_version_3, is_remote, transit, write_timeout};
-use crate::cluster::ClusterVersion;
+use super::timing::{check_interval, is_remote, transit, write_timeout};
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue, Sender};
@@ -100,26 +97,8 @@ impl Chain {
         };
         self.request_bytes += request.bytes();
         self.requests.insert(self.request_counter, request);
-        // A head of release 0.2.0 would take the request for a retry.
-        if self.local_status(cx, self.request_counter) == Some(RequestStatus::Reused { is_committed: true }) {
-            return self.refuse_reused_id(cx, self.request_counter);
-        }
         self.send_request(cx, self.request_counter);
         self.schedule_check_if_needed(cx);
-    }
-
-    /// Returns the status of an open write with a client-chosen id, if this node is a member of its chain.
-    fn local_status(&self, cx: &Context<'_>, counter: u64) -> Option<RequestStatus> {
-        let request = self.requests.get(&counter).filter(|request| request.named.is_some())?;
-        let link = self.links.get(&request.partition).filter(|link| link.stage == LinkState::Open)?;
-        let (from, request_id) = (cx.shared.me, self.request_id(cx, counter));
-        let order = WriteRequest { from, request_id, named: request.named, write: request.write.clone()? };
-        Some(link.request_status(cx, &order, &request.key))
-    }
-
-    fn refuse_reused_id(&mut self, cx: &mut Context<'_>, counter: u64) {
-        sometimes!(cx, "chain: a request id is reused for another write");
-        self.finish(cx, counter, ClientResponse::of(Outcome::Refused(RequestRefusal::IdReused), Version::ABSENT));
     }
 
     fn request_id(&self, cx: &Context<'_>, counter: u64) -> RequestId {
@@ -199,15 +178,11 @@ impl Chain {
     }
 
     fn validate_write(cx: &mut Context<'_>, key: &Key, write: &ChainWrite) -> Result<(), Outcome> {
-        match write {
-            // No write has such a version, and peers would take the request for one of another kind.
-            ChainWrite::Attempt(Attempt { when: Condition::Version(version), .. }) if version.hlc > Hlc::MAX => {
-                return Err(Outcome::Refused(RequestRefusal::VersionAhead { by_micros: u64::MAX }));
-            }
-            ChainWrite::Transaction(_) | ChainWrite::Read if cx.shared.cluster.version() == ClusterVersion::INITIAL => {
-                return Err(Outcome::Refused(RequestRefusal::NoExpiry));
-            }
-            ChainWrite::Attempt(_) | ChainWrite::Transaction(_) | ChainWrite::Read => {}
+        // No write has such a version, and peers would take the request for one of another kind.
+        if let ChainWrite::Attempt(Attempt { when: Condition::Version(version), .. }) = write
+            && version.hlc > Hlc::MAX
+        {
+            return Err(Outcome::Refused(RequestRefusal::VersionAhead { by_micros: u64::MAX }));
         }
         let transaction = write.to_transaction();
         let longest = transaction.operations().iter().map(Operation::operand_bytes).max().unwrap_or(0);
@@ -290,7 +265,7 @@ impl Chain {
                 cx.send(*next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
             }
         }
-        if !is_write && has_version_3(cx) {
+        if !is_write {
             // Reads avoid a suspected member, so only a probe shows that it is back.
             let suspects: Vec<NodeId> =
                 members.serving.into_iter().filter(|node| self.is_suspected(cx, *node)).collect();
@@ -334,7 +309,7 @@ impl Chain {
     }
 
     /// Picks the member for a read: this node if it serves, otherwise one of the most responsive and nearest members,
-    /// in rotation. From cluster version 3 on, retries go to the others in turn, since a link may be cut unnoticed.
+    /// in rotation. Retries go to the others in turn, since a link may be cut unnoticed.
     pub(super) fn pick_read_target(
         &self,
         cx: &Context<'_>,
@@ -353,7 +328,7 @@ impl Chain {
         let mut candidates: Vec<NodeId> = serving.iter().copied().filter(|node| rank(node) == best).collect();
         let first = (counter % candidates.len() as u64) as usize;
         candidates.rotate_left(first);
-        if has_version_3(cx) && tries > 0 {
+        if tries > 0 {
             let may_answer = |node: NodeId| reachability.is_reachable(node) && !is_cut_off(node);
             candidates.extend(serving.iter().filter(|node| rank(node) != best && may_answer(**node)));
         }
@@ -404,19 +379,13 @@ impl Chain {
         if request_id != self.request_id(cx, request_id.counter) {
             return;
         }
-        if matches!(answer, ChainAnswer::Unknown | ChainAnswer::Unmet { .. })
-            && let Some(RequestStatus::Reused { is_committed }) = self.local_status(cx, request_id.counter)
-        {
-            // If this node has not heard of the commit yet, it will have by the answer to the next resend.
-            if is_committed {
-                self.refuse_reused_id(cx, request_id.counter);
-            }
-            return;
-        }
         let Some(request) = self.requests.get_mut(&request_id.counter) else { return };
         let returns_previous = request.write.as_ref().is_some_and(|write| write.returns_previous());
         let (outcome, version) = match answer {
-            ChainAnswer::IdReused => return self.refuse_reused_id(cx, request_id.counter),
+            ChainAnswer::IdReused => {
+                sometimes!(cx, "chain: a request id is reused for another write");
+                (Outcome::Refused(RequestRefusal::IdReused), Version::ABSENT)
+            }
             ChainAnswer::Expiring(observation) => {
                 return self.on_expiring_value(cx, request_id.counter, observation, false);
             }
@@ -441,8 +410,8 @@ impl Chain {
             ChainAnswer::Found { version, value: Some(value) } => (Outcome::Values(NonEmpty::one(value)), version),
             ChainAnswer::Found { version, value: None } => (Outcome::Missing, version),
             ChainAnswer::Done { version, .. } if !returns_previous => (Outcome::Stored, version),
-            // A head of release 0.4.0 or earlier applies its own size limit, and one of 0.2.0 can return the result of
-            // another write. A host expects no `Unmet` for a put or delete, and would acknowledge it.
+            // A head of release 0.3.0 or 0.4.0 applies its own size limit. A host expects no `Unmet` for a put or
+            // delete, and would acknowledge it.
             ChainAnswer::Unmet { .. } if !returns_previous && request.is_unconditional() => {
                 (Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }), Version::ABSENT)
             }

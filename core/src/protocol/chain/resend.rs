@@ -1,13 +1,13 @@
 //! Resending of updates, and the progress reports that guide it.
 //!
 //! An update can be overdue because it was lost, or because a later member is slow. Within a region it is simply sent
-//! again. In a chain that spans regions, from cluster version 3 on, the member first asks its successor for its
-//! progress, and resends only what that lacks. An update then crosses each link once, however slow the chain is.
+//! again. In a chain that spans regions, the member first asks its successor for its progress, and resends only what
+//! that lacks. An update then crosses each link once, however slow the chain is.
 
 use super::Chain;
 use super::link::{Link, LinkState};
 use super::probes::PROBE_ROUND;
-use super::timing::{SuccessorTimeouts, has_version_3, is_remote};
+use super::timing::{SuccessorTimeouts, is_remote};
 use crate::io::message::{Body, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -48,7 +48,6 @@ impl Chain {
         }
         // The link to a member that is no neighbour can be cut without holding up any update. A member that has lost its
         // disk is reachable, and would hold up reads until the next write.
-        unconfirmed.retain(|member| has_version_3(cx) || !cx.shared.accepted_peers.contains_key(member));
         unconfirmed.into_iter().for_each(|member| self.record_silence(cx, member));
     }
 
@@ -96,10 +95,8 @@ impl Chain {
             if link.flow.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
                 link.successor_seen_at = cx.instant();
             }
-            if has_version_3(cx) {
-                // It reports its progress when it has the epoch, which triggers the resend.
-                link.sent_up_to = link.sent_up_to.min(link.successor_received);
-            }
+            // It reports its progress when it has the epoch, which triggers the resend.
+            link.sent_up_to = link.sent_up_to.min(link.successor_received);
         }
         self.hasten_requests(cx, partition, peer);
     }
@@ -107,5 +104,5 @@ impl Chain {
 
 /// Returns whether a chain's members ask for their successor's progress before they resend.
 pub(super) fn asks_first(cx: &Context<'_>, link: &Link) -> bool {
-    has_version_3(cx) && link.members.all().any(|member| is_remote(cx, member))
+    link.members.all().any(|member| is_remote(cx, member))
 }

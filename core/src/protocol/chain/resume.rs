@@ -1,4 +1,4 @@
-//! The start of a joiner's transfer, from cluster version 2 on: which of its rows it keeps, and which it need not fetch.
+//! The start of a joiner's transfer: which of its rows it keeps, and which it need not fetch.
 //!
 //! A joiner stores a cursor with each chunk. The keys up to the cursor then hold every update up to its checkpoint, so
 //! after a crash or an aborted join it fetches only their later changes.
@@ -8,7 +8,6 @@
 
 use super::link::{CopiedKeys, Joining, LinkState};
 use super::{Chain, ReplicaInstance, StorePurpose};
-use crate::cluster::ClusterVersion;
 use crate::io::message::ChainId;
 use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
 use crate::state::context::Context;
@@ -32,10 +31,7 @@ struct Cursor {
 impl Chain {
     /// Lets a joiner start to fetch rows, once it has read its cursor and dropped the rows that it cannot keep.
     pub(super) fn prepare_transfer(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
-        match cx.shared.cluster.version() > ClusterVersion::INITIAL {
-            true => self.submit(cx, partition, StoreOp::Read { row: cursor_row(partition) }, StorePurpose::Cursor),
-            false => self.joining(partition).is_cleared = true,
-        }
+        self.submit(cx, partition, StoreOp::Read { row: cursor_row(partition) }, StorePurpose::Cursor);
     }
 
     pub(super) fn on_cursor_read(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {

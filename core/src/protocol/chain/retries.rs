@@ -9,9 +9,6 @@
 //!
 //! A request whose client or result is evicted is refused with that cause, so that its client can stop, or take a new id.
 //! No later head may then apply a duplicate of it, although its own table can lag behind that of the head that refused.
-//!
-//! Before cluster version 3, the head answers `Unknown` to a reused id, and only a coordinator that is a member of the
-//! chain finds the cause, in its own table.
 
 use super::link::{Link, WriteRequest};
 use crate::cluster::ClusterVersion;

@@ -5,7 +5,7 @@
 
 use super::Chain;
 use super::link::Link;
-use crate::cluster::{ChainMembers, ClusterVersion};
+use crate::cluster::ChainMembers;
 use crate::state::context::Context;
 use crate::state::round_trips::REMOTE_RATE_MIN;
 use crate::types::id::NodeId;
@@ -123,11 +123,6 @@ fn with_margin(expected: Duration) -> Duration {
 
 pub(super) fn is_remote(cx: &Context<'_>, node: NodeId) -> bool {
     cx.shared.cluster.has_regions() && cx.shared.cluster.region(node) != cx.shared.cluster.region(cx.shared.me)
-}
-
-/// Returns whether all nodes relay requests, and answer a predecessor's probe with their progress.
-pub(super) fn has_version_3(cx: &Context<'_>) -> bool {
-    cx.shared.cluster.version() >= ClusterVersion(3)
 }
 
 pub(super) fn half(duration: Duration) -> Duration {

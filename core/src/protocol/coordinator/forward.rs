@@ -199,7 +199,7 @@ impl Coordinator {
         let (request, request_id, key, is_sloppy) = (pending.request, origin, pending.key.clone(), pending.is_sloppy);
         let within = pending.deadline.since(cx.instant());
         let seen = Box::new(write.seen.clone());
-        let need = pending.scaling.to_forwarded(pending.need, cx.shared.cluster.version());
+        let need = pending.scaling.to_forwarded(pending.need);
         let message = match &write.purpose {
             Purpose::Removal(removal) if removal.is_exact => {
                 ForwardMessage::Remove { request, incarnation, boot, within, key, seen, need, is_sloppy }

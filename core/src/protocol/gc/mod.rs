@@ -41,7 +41,7 @@ mod round;
 mod screening;
 mod selection;
 
-use crate::cluster::{Change, ClusterVersion};
+use crate::cluster::Change;
 use crate::io::message::gc::GcMessage;
 use crate::io::storage_op::StoreOutcome;
 use crate::protocol::chain::Chain;
@@ -106,7 +106,7 @@ impl Gc {
     }
 
     fn is_enabled(shared: &NodeState) -> bool {
-        shared.config.gc_delay > Duration::ZERO && shared.cluster.version() > ClusterVersion::INITIAL
+        shared.config.gc_delay > Duration::ZERO
     }
 
     /// Returns when [`Self::on_timeout`] has work.

@@ -20,6 +20,9 @@
 //! enough to reject it before it serves. A node that is rejected, or has no identity, is fenced (`Blank`): it answers
 //! no replica requests and reports the reason. Members that were declared lost are left out of the majority.
 //!
+//! Cluster version: a confirmed node serves from [`ClusterVersion::OLDEST_SERVED`](crate::cluster::ClusterVersion) on.
+//! In a new cluster, or on the disks of an earlier release, it is `Finalizing` until then, and runs only SWIM and Raft.
+//!
 //! | file | contents |
 //! |---|---|
 //! | mod | this node's status, and which peers have accepted it |
@@ -65,6 +68,9 @@ pub enum IdentityStatus {
     Member,
     /// Fenced: serves no requests.
     Blank(FenceReason),
+    /// A confirmed member of a cluster below [`ClusterVersion::OLDEST_SERVED`](crate::cluster::ClusterVersion). It votes, but
+    /// serves no requests until the leader has finalized that version.
+    Finalizing,
 }
 
 /// Maximum number of times the introduction interval doubles: from 250 ms to 8 s by default.
@@ -146,6 +152,19 @@ impl Identity {
         self.status
     }
 
+    /// Returns whether this node takes part in Raft and SWIM as a full member.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        matches!(self.status, IdentityStatus::Finalizing | IdentityStatus::Member)
+    }
+
+    /// Lets a confirmed node serve, if the cluster version allows that.
+    pub(crate) fn serve_if_finalized(&mut self, cx: &mut Context<'_>) {
+        if self.status == IdentityStatus::Finalizing && !cx.shared.awaits_finalization() {
+            self.status = IdentityStatus::Member;
+            cx.notice(IdentityNotice::Ready);
+        }
+    }
+
     /// Starts a new boot. The node sends nothing until the boot counter, and for a new incarnation the identity, are
     /// durable.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
@@ -185,7 +204,7 @@ impl Identity {
         let purpose = self.pending.remove(&token).expect("each storage operation completes exactly once");
         let forced = if let PendingWrite::ForcedReturn(voter) = purpose { Some(voter) } else { None };
         self.on_outcome(cx, purpose, is_durable(&outcome));
-        forced.filter(|_| self.status == IdentityStatus::Member)
+        forced.filter(|_| self.is_confirmed())
     }
 
     fn on_outcome(&mut self, cx: &mut Context<'_>, purpose: PendingWrite, durable: bool) {
@@ -226,8 +245,8 @@ impl Identity {
             PendingWrite::Probe => {}
             PendingWrite::Return | PendingWrite::ForcedReturn(_) => {
                 (cx.shared.restart.limited, cx.shared.restart.unconfirmed_position) = (Service::None, None);
-                self.status = IdentityStatus::Member;
-                cx.notice(IdentityNotice::Ready);
+                self.status = IdentityStatus::Finalizing;
+                self.serve_if_finalized(cx);
             }
             PendingWrite::Complete => {
                 let was_joining = self.stage == IdentityStage::Joining;
@@ -240,8 +259,8 @@ impl Identity {
                     self.status = IdentityStatus::Returning;
                     return self.announce(cx);
                 }
-                self.status = IdentityStatus::Member;
-                cx.notice(IdentityNotice::Ready);
+                self.status = IdentityStatus::Finalizing;
+                self.serve_if_finalized(cx);
                 if was_joining {
                     sometimes!(cx, "identity: joining node is admitted");
                     // The voters that have admitted it need not be a majority of the members.
@@ -264,7 +283,7 @@ impl Identity {
     /// Sends introductions or join requests, depending on the status, and advances the status if possible.
     fn announce(&mut self, cx: &mut Context<'_>) {
         match self.status {
-            IdentityStatus::Bootstrapping | IdentityStatus::Member => {
+            IdentityStatus::Bootstrapping | IdentityStatus::Finalizing | IdentityStatus::Member => {
                 self.introduce(cx);
                 self.complete_bootstrap(cx);
             }
@@ -435,6 +454,7 @@ impl Identity {
             | IdentityStatus::Bootstrapping
             | IdentityStatus::Joining
             | IdentityStatus::Returning
+            | IdentityStatus::Finalizing
             | IdentityStatus::Member
             | IdentityStatus::Blank(_) => {
                 self.announce(cx);
@@ -503,7 +523,10 @@ impl Identity {
     pub(crate) fn admits_clients(&self, cx: &mut Context<'_>) -> Result<(), Unavailable> {
         match self.status {
             IdentityStatus::Member => Ok(()),
-            IdentityStatus::Starting | IdentityStatus::Bootstrapping | IdentityStatus::Returning => {
+            IdentityStatus::Starting
+            | IdentityStatus::Bootstrapping
+            | IdentityStatus::Returning
+            | IdentityStatus::Finalizing => {
                 sometimes!(cx, "identity: client request before the node is serving");
                 Err(Unavailable::Starting)
             }
@@ -662,14 +685,14 @@ impl Identity {
         assert!(!self.accepted_by.contains(&shared.me));
         assert!(!shared.accepted_peers.contains_key(&shared.me));
         let sends_introductions =
-            matches!(self.status, IdentityStatus::Bootstrapping | IdentityStatus::Returning | IdentityStatus::Member);
+            matches!(self.status, IdentityStatus::Bootstrapping | IdentityStatus::Returning) || self.is_confirmed();
         if sends_introductions && self.accepted_by.len() + 1 < shared.cluster.members_len() {
             assert!(
                 shared.timers.is_set(IdentityTimer::Introduce),
                 "introductions are retried until every member has accepted this boot"
             );
         }
-        if self.status == IdentityStatus::Member {
+        if self.is_confirmed() {
             assert!(
                 self.stage == IdentityStage::Member,
                 "a node serves only after bootstrap completes or a change admits it"

@@ -60,14 +60,14 @@ impl Identity {
     pub(crate) fn is_from_removed_member(&self, cx: &Context<'_>, from: NodeId, message: &Message) -> bool {
         let is_join_request = matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }));
         let is_behind = message.epoch < cx.shared.cluster.epoch();
-        self.status == IdentityStatus::Member && has_left(&cx.shared.cluster, from) && is_behind && !is_join_request
+        self.is_confirmed() && has_left(&cx.shared.cluster, from) && is_behind && !is_join_request
     }
 
     /// Returns whether a member that missed this node's admission asks for the changes. It cannot introduce itself to a
     /// node that it does not know.
     pub(crate) fn is_fetch_of_own_admission(&self, cx: &Context<'_>, from: NodeId, message: &Message) -> bool {
         let cluster = &cx.shared.cluster;
-        self.status == IdentityStatus::Member
+        self.is_confirmed()
             && matches!(message.body, Body::ConfigLog(ConfigLogMessage::Fetch { .. }))
             && is_current(cluster, from, message.sender.incarnation)
             && cluster.admitted_incarnation(cx.shared.me).is_some_and(|admission| message.epoch < admission.admitted)
@@ -86,16 +86,20 @@ impl Identity {
             cx.observe_peer_hlc(from, message.clock);
             return true;
         }
+        if is_accepted_boot && self.status == IdentityStatus::Finalizing {
+            cx.observe_peer_hlc(from, message.clock);
+            // A forwarded write is declined; see below.
+            return matches!(message.body, Body::ConfigLog(_) | Body::Membership(_))
+                || is_forwarded_write(&message.body);
+        }
         let is_join_request = matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }));
         if from == cx.shared.me || !(cx.shared.cluster.is_member(from) || is_join_request) {
             return false;
         }
         // Failure detection must work before identities are confirmed, because after a full cluster restart none are.
         if matches!(message.body, Body::Membership(_)) {
-            let is_participating = matches!(
-                self.status,
-                IdentityStatus::Bootstrapping | IdentityStatus::Returning | IdentityStatus::Member
-            );
+            let is_participating =
+                matches!(self.status, IdentityStatus::Bootstrapping | IdentityStatus::Returning) || self.is_confirmed();
             let is_admitted = is_participating && is_current(&cx.shared.cluster, from, message.sender.incarnation);
             if is_admitted {
                 cx.observe_peer_hlc(from, message.clock);
@@ -103,13 +107,12 @@ impl Identity {
             // A peer that our previous boot accepted may assume that this boot has too, and may never send anything but
             // pings. Ask it to introduce itself.
             let is_ping = matches!(message.body, Body::Membership(MembershipMessage::Ping { .. }));
-            if is_admitted && is_ping && self.status == IdentityStatus::Member {
+            if is_admitted && is_ping && self.is_confirmed() {
                 cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
             }
             return is_admitted;
         }
-        let is_forwarded_write =
-            matches!(message.body, Body::Forward(ForwardMessage::Write { .. } | ForwardMessage::Remove { .. }));
+        let is_forwarded_write = is_forwarded_write(&message.body);
         match self.status {
             IdentityStatus::Starting => {
                 sometimes!(cx, "identity: message before the boot is durable");
@@ -125,6 +128,7 @@ impl Identity {
             IdentityStatus::Bootstrapping
             | IdentityStatus::Joining
             | IdentityStatus::Returning
+            | IdentityStatus::Finalizing
             | IdentityStatus::Member
                 if carries_committed_changes(&message.body) =>
             {
@@ -141,7 +145,12 @@ impl Identity {
                 sometimes!(cx, "identity: message before the node is admitted");
                 false
             }
-            IdentityStatus::Bootstrapping | IdentityStatus::Returning | IdentityStatus::Member if about_identity => {
+            IdentityStatus::Bootstrapping
+            | IdentityStatus::Returning
+            | IdentityStatus::Finalizing
+            | IdentityStatus::Member
+                if about_identity =>
+            {
                 true
             }
             // A forwarded write is declined, because its sender may ask no other node until then.
@@ -160,7 +169,7 @@ impl Identity {
                 sometimes!(cx, "identity: data message before bootstrap is complete");
                 false
             }
-            IdentityStatus::Member => {
+            IdentityStatus::Finalizing | IdentityStatus::Member => {
                 sometimes!(cx, "identity: message from a boot that was not accepted");
                 cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
                 false
@@ -345,4 +354,8 @@ impl Identity {
 
 fn carries_committed_changes(body: &Body) -> bool {
     matches!(body, Body::ConfigLog(ConfigLogMessage::Entries { .. } | ConfigLogMessage::State { .. }))
+}
+
+fn is_forwarded_write(body: &Body) -> bool {
+    matches!(body, Body::Forward(ForwardMessage::Write { .. } | ForwardMessage::Remove { .. }))
 }

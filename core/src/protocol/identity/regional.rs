@@ -2,7 +2,7 @@
 //!
 //! | confirmed by | the node serves |
 //! |---|---|
-//! | every other member of its region (cluster version 3) | `one`, `local_one` and `local_quorum` of `lww` and `siblings` keys |
+//! | every other member of its region | `one`, `local_one` and `local_quorum` of `lww` and `siblings` keys |
 //! | fewer, after five request timeouts | reads at `one` and `local_one` from its own replicas, without repair |
 //!
 //! A majority of the region is not enough, even with a member that has run all the time: the absent one may be the only
@@ -15,7 +15,6 @@
 //! are therefore shown the lineage and the position from before, across further restarts, until a majority confirms it.
 
 use super::{Identity, IdentityStatus, PendingWrite};
-use crate::cluster::ClusterVersion;
 use crate::io::message::{Body, DiskMessage, HintMessage};
 use crate::io::storage_op::{Fact, Lineage};
 use crate::state::context::{Context, NodeState};
@@ -51,7 +50,8 @@ impl Identity {
     pub(super) fn serve_without_majority(&mut self, cx: &mut Context<'_>) {
         let (waited, timeout) = (cx.instant().since(self.wait_for_all_until), cx.shared.config.request_timeout);
         let is_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::RegionalReturn));
-        if waited < timeout || cx.shared.restart.limited == Service::Region || is_pending {
+        let may_serve = waited >= timeout && !cx.shared.awaits_finalization();
+        if !may_serve || cx.shared.restart.limited == Service::Region || is_pending {
             return;
         }
         if waited >= timeout.times(LOCAL_READS_REQUEST_TIMEOUTS) && cx.shared.restart.limited == Service::None {
@@ -69,8 +69,7 @@ impl Identity {
     }
 
     fn is_confirmed_by_region(&self, shared: &NodeState) -> bool {
-        shared.cluster.version() >= ClusterVersion(3)
-            && self.accepted_by.iter().any(|node| shared.is_in_region(*node))
+        self.accepted_by.iter().any(|node| shared.is_in_region(*node))
             && !self.unconfirmed_members(shared).any(|node| shared.is_in_region(node))
     }
 

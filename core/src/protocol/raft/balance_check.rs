@@ -1,9 +1,9 @@
 //! The leader's periodic rebalancing check, and how long it waits for targets that are down.
 //!
-//! Aborting a move discards all that was copied, so from cluster version 2 on a target gets time to restart. The state
-//! is volatile: a new leader starts the grace period again.
+//! Aborting a move discards all that was copied, so a target gets time to restart. The state is volatile: a new leader
+//! starts the grace period again.
 
-use crate::cluster::{Change, ClusterVersion, Impaired, Step};
+use crate::cluster::{Change, Impaired, Step};
 use crate::state::context::Context;
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
@@ -39,7 +39,7 @@ impl BalanceCheck {
     /// start the same move again at once.
     pub(super) fn on_proposal(&mut self, cx: &Context<'_>, change: &Change) {
         let is_abort = matches!(change, Change::Partitions(steps) if steps.iter().any(|it| it.step == Step::Abort));
-        if !is_abort || cx.shared.cluster.version() < ClusterVersion(3) {
+        if !is_abort {
             return;
         }
 
@@ -55,7 +55,7 @@ impl BalanceCheck {
     pub(super) fn next(&self, cx: &Context<'_>, is_up: impl Fn(NodeId) -> bool) -> (Self, Option<Change>) {
         let (cluster, config, now) = (&cx.shared.cluster, &cx.shared.config, cx.instant());
         let grace = Duration::from_micros(GRACE_REQUEST_TIMEOUTS * config.request_timeout.as_micros());
-        let down = cluster.move_targets().filter(|node| cluster.version() > ClusterVersion::INITIAL && !is_up(*node));
+        let down = cluster.move_targets().filter(|node| !is_up(*node));
         let awaited: BTreeMap<_, _> = down.map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
         let may_return = |node| awaited.get(&node).is_some_and(|since| now < *since + grace);
         let members = cluster.members().map(|member| member.id);

@@ -61,6 +61,15 @@ impl Raft {
         self.arm_election_timer(cx);
     }
 
+    /// Lets the only voter lead without waiting for a timeout, when clients wait for that: after a forced recovery, or
+    /// before the cluster version is finalized.
+    pub(crate) fn campaign_if_alone(&mut self, cx: &mut Context<'_>) {
+        if Self::is_enabled(cx) && self.is_majority(cx.shared, |node| node == cx.shared.me) {
+            self.campaign(cx, false, false);
+            self.flush(cx);
+        }
+    }
+
     /// Starts an election or a pre-vote.
     pub(super) fn campaign(&mut self, cx: &mut Context<'_>, is_pre_vote: bool, is_transfer: bool) {
         let term = Term(self.term().0 + 1);

@@ -8,7 +8,7 @@ use super::balance_check::BalanceCheck;
 use super::leases::LeaseGrants;
 use super::slow_members::reply_delay;
 use super::{Raft, Role};
-use crate::cluster::{Change, Entry, Voter};
+use crate::cluster::{Amendment, Change, ClusterVersion, Entry, Voter};
 use crate::io::effect::ConfigLogNotice;
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::io::timers::ConfigLogTimer;
@@ -120,6 +120,7 @@ impl Raft {
             sometimes!(cx, "leader: steps down after losing contact with a majority");
             return self.step_down(cx);
         }
+        self.finalize_served_version(cx);
         // A voter may have been readmitted since the last check.
         self.maintain_cluster(cx);
         let wait = Duration::from_micros(shortest.as_micros() / HEARTBEATS_PER_TIMEOUT);
@@ -136,6 +137,16 @@ impl Raft {
             }
         }
         cx.shared.timers.set(ConfigLogTimer::Heartbeat, now + wait);
+    }
+
+    /// Finalizes the oldest served version, which every disk allows, and so needs no word from absent members.
+    ///
+    /// It follows a heartbeat, not the election: the host of a new cluster can then finalize a later version first.
+    fn finalize_served_version(&mut self, cx: &mut Context<'_>) {
+        if cx.shared.awaits_finalization() {
+            let (epoch, version) = (cx.shared.cluster.epoch(), ClusterVersion::OLDEST_SERVED);
+            self.append(cx, epoch, Change::amend(Amendment::Finalize { version }, epoch));
+        }
     }
 
     fn send_heartbeat(&self, cx: &mut Context<'_>, node: NodeId) {
@@ -360,6 +371,9 @@ impl Raft {
         let me = cx.shared.me;
         if !self.is_voter(cx.shared, me) {
             return self.step_down(cx);
+        }
+        if cx.shared.awaits_finalization() {
+            return;
         }
         // A configuration ahead of the leader's log is from entries that a member of release 0.2.0 gave up in a forced
         // recovery, which starts no new history. It stays in effect until the log has passed its epoch.

@@ -91,7 +91,6 @@ impl Raft {
     }
 
     pub(super) fn on_lease(cx: &mut Context<'_>, from: NodeId, request_id: u64, min_epoch: Epoch) {
-        // A leader of release 0.1.0 grants without comparing settings.
         if !cx.shared.lease_guard.is_mismatched(from)
             && cx.shared.lease.on_granted(&mut cx.shared.lease_renewals, request_id, min_epoch, &cx.shared.config)
         {

@@ -87,14 +87,6 @@ impl Raft {
         matches!(&self.fetching, Some(CatchUp::Snapshot { applied, .. }) if !shared.is_own_history(applied.epoch))
     }
 
-    /// Lets the survivor lead at once, after the snapshot of its recovery has been applied.
-    pub(crate) fn on_history_changed(&mut self, cx: &mut Context<'_>, is_serving: bool) {
-        if is_serving && self.is_majority(cx.shared, |node| node == cx.shared.me) {
-            self.campaign(cx, false, false);
-            self.flush(cx);
-        }
-    }
-
     /// Sends a node of an earlier history the recoveries since, and a snapshot if they have kept its log up to `epoch`.
     pub(super) fn answer_earlier_history(&self, cx: &mut Context<'_>, to: NodeId, epoch: Epoch) {
         let (applied, config) = (cx.shared.cluster.epoch(), &cx.shared.config);

@@ -6,7 +6,6 @@
 use super::merge::Merged;
 use super::plan::{self, Position};
 use super::{OVERLOAD_RETRY_AFTER, has_capacity};
-use crate::cluster::ClusterVersion;
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::ScanRequest;
@@ -108,9 +107,6 @@ impl ScanCoordinator {
     /// The outcome of a request that needs no read.
     fn admit(&self, cx: &Context<'_>, request: &ScanRequest) -> Result<ScanQuery, Outcome> {
         let cluster = &cx.shared.cluster;
-        if cluster.version() == ClusterVersion::INITIAL {
-            return Err(Outcome::Refused(RequestRefusal::ScanNeedsUpgrade));
-        }
         if request.consistency == Consistency::Linearizable {
             return Err(Outcome::Refused(RequestRefusal::NotLinearizable));
         }

@@ -1,4 +1,4 @@
-//! Streaming: the bulk copy that precedes the rebuild of a replica, from cluster version 2 on.
+//! Streaming: the bulk copy that precedes the rebuild of a replica.
 //!
 //! The target pulls a partition in key order from one source, in large batches. It stores each batch and its cursor in
 //! one log record, so after a crash of either side at most one batch per partition is repeated. A source keeps no state

@@ -3,7 +3,6 @@
 //! State: one cursor row per partition, valid for one generation of the replica.
 
 use super::pulls::{SentPull, SourceLoad, batch_bytes, has_room, time_share};
-use crate::cluster::ClusterVersion;
 use crate::io::message::Body;
 use crate::io::message::stream::{Batch, Pull, StreamMessage};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
@@ -77,8 +76,7 @@ impl StreamTarget {
     pub(crate) fn track(&mut self, shared: &NodeState, partitions: impl Iterator<Item = PartitionRef>) {
         for partition in partitions.filter(|partition| !shared.cluster.is_chain(partition.group)) {
             let replicas = shared.cluster.replicas(partition.group, partition.id);
-            let is_streamed = replicas.needs_rebuild(shared.me) && shared.cluster.version() > ClusterVersion::INITIAL;
-            match replicas.pending_transfer(shared.me).filter(|_| is_streamed) {
+            match replicas.pending_transfer(shared.me).filter(|_| replicas.needs_rebuild(shared.me)) {
                 Some(generation) if self.replicas.get(&partition).is_some_and(|(known, _)| *known == generation) => {}
                 Some(generation) => {
                     self.replicas.insert(partition, (generation, false));

@@ -1,4 +1,4 @@
-//! The partition index: rows that the store derives from a partition's data rows, from cluster version 2 on.
+//! The partition index: rows that the store derives from a partition's data rows.
 //!
 //! All are of kind [`RowKind::Index`], and their keys start with a tag. Numbers are big-endian `u64`.
 //!

@@ -7,7 +7,7 @@ use super::index::{
     index_range, total_slot,
 };
 use super::tree::{Piece, Tree, TreeBatch};
-use crate::cluster::{ClusterState, ClusterVersion};
+use crate::cluster::ClusterState;
 use crate::io::storage_op::{DurableState, LostRows, StoreError, WrittenOff};
 use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::partition_map::PartitionMap;
@@ -51,13 +51,11 @@ impl CachedIndex {
 }
 
 impl<T: Tree> CachedTree<T> {
-    /// Loads every index. A node indexes a partition only after it has stored a cluster state of version 2 with that
-    /// partition, so `facts` names them all.
+    /// Loads every index. A node indexes a partition only after it has stored a cluster state with that partition,
+    /// so `facts` names them all.
     pub(super) fn open(inner: T, facts: &DurableState) -> Result<Self, StoreError> {
         let mut tree = Self { inner, indexes: PartitionMap::default(), unreadable: BTreeSet::new() };
-        if let Some(identity) = &facts.identity
-            && facts.cluster.snapshot().any(|row| row.min_version() > ClusterVersion::INITIAL)
-        {
+        if let Some(identity) = &facts.identity {
             for partition in ClusterState::recover(identity.bootstrap.clone(), facts.cluster.clone()).each_partition() {
                 match tree.load(partition) {
                     Err(StoreError::Corrupt) => drop(tree.unreadable.insert(index_range(partition))),

@@ -64,7 +64,7 @@ impl Connector {
             report => Topology::parse(&report),
         };
         let topology = topology.ok_or_else(|| {
-            Error::not_applied(Cause::Unavailable, format!("{address} is not a Quorate node of release 0.2.0 or later"))
+            Error::not_applied(Cause::Unavailable, format!("{address} is not a Quorate node of a supported release"))
         })?;
         if self.cluster.get_or_init(|| topology.clone()).is_other_cluster(&topology) {
             return Err(Error::not_applied(Cause::ClusterReplaced, format!("{address} belongs to another cluster")));

@@ -34,8 +34,7 @@ pub struct StatusDocument {
     #[serde(default)]
     pub critical_domains: Vec<DomainStatus>,
     pub pending_keyspace: Option<PendingKeyspace>,
-    /// `None` in release 0.1.0.
-    pub cluster_version: Option<ClusterVersion>,
+    pub cluster_version: ClusterVersion,
     #[serde(default, rename = "rebalancing_paused")]
     pub is_rebalancing_paused: bool,
     pub members: Vec<MemberStatus>,
@@ -67,7 +66,7 @@ pub struct KeyspaceStatus {
     pub is_sloppy: bool,
     pub regions: BTreeMap<String, u8>,
     pub level: Option<String>,
-    /// `None` for a pending keyspace, from a node that is not serving, and in release 0.2.0.
+    /// `None` for a pending keyspace, and from a node that is not serving.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
 }
@@ -112,8 +111,8 @@ pub struct MemberStatus {
     pub is_leaving: bool,
     #[serde(rename = "lost")]
     pub is_lost: bool,
-    /// The number of its replicas that are not in sync. `None` in release 0.1.0.
-    pub rebuilding: Option<u64>,
+    /// The number of its replicas that are not in sync.
+    pub rebuilding: u64,
     pub note: Option<String>,
     /// The label of a `PeerState`.
     pub state: String,
@@ -141,10 +140,8 @@ pub struct NodeDetails {
     pub state: String,
     pub version: String,
     pub commit: Option<String>,
-    /// `None` in release 0.1.0.
-    pub supported_version: Option<ClusterVersion>,
-    /// `None` in release 0.1.0.
-    pub disk_version: Option<ClusterVersion>,
+    pub supported_version: ClusterVersion,
+    pub disk_version: ClusterVersion,
     pub pending_voters: Vec<u32>,
     /// The members whose current incarnation has proved to this node that it serves.
     pub serving_peers: Vec<u32>,

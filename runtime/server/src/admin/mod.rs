@@ -302,6 +302,9 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
     if let Some(restart) = status.metrics.unconfirmed_restart() {
         writeln!(text, "this node {restart}").expect(STRING_WRITE_IS_INFALLIBLE);
     }
+    if let Some(wait) = health.describe_finalization() {
+        writeln!(text, "this node {wait}").expect(STRING_WRITE_IS_INFALLIBLE);
+    }
     if let Some(condition) = status.metrics.not_serving() {
         writeln!(text, "this node is {condition}").expect(STRING_WRITE_IS_INFALLIBLE);
     }

@@ -19,7 +19,6 @@ use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
-use quorate_core::cluster::{ClusterRow, ClusterVersion};
 use quorate_core::operator::first_unused_id;
 use quorate_core::types::keyspace::Keyspace;
 use serde_json::{Value, json};
@@ -79,7 +78,7 @@ fn document(status: &Status) -> StatusDocument {
         keyspaces,
         critical_domains,
         pending_keyspace,
-        cluster_version: Some(state.version()),
+        cluster_version: state.version(),
         is_rebalancing_paused: state.is_rebalancing_paused(),
         members,
         newcomers: newcomers(&cluster, &health),
@@ -132,24 +131,11 @@ pub(super) fn ring(status: &Status) -> Value {
 }
 
 /// `/v1/metadata`: everything needed to rebuild this node's `ClusterState`. It changes only with the epoch.
-///
-/// Tools of release 0.2.0 read `rows` and cannot decode a layout of version 3, so that is in `later_rows`.
 pub(super) fn metadata(status: &Status) -> Value {
     let cluster = status.cluster();
-    let (mut rows, mut later_rows) = (Vec::new(), Vec::new());
-    for row in cluster.state().snapshot() {
-        if row.min_version() <= ClusterVersion(2) {
-            rows.push(row);
-            continue;
-        }
-        if let ClusterRow::Layout(layout) = &row {
-            rows.push(ClusterRow::Layout(layout.as_version_2()));
-        }
-        later_rows.push(row);
-    }
     json!({
         "schema": "quorate.metadata/1", "epoch": cluster.epoch(), "bootstrap": cluster.bootstrap(),
-        "rows": rows, "later_rows": later_rows,
+        "rows": Vec::from_iter(cluster.state().snapshot()), "later_rows": [],
     })
 }
 
@@ -191,7 +177,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Membe
             is_voter: cluster.is_voter(member.id),
             is_leaving: cluster.is_leaving(member.id),
             is_lost: cluster.is_lost(member.id),
-            rebuilding: Some(rebuilding.get(&member.id).map_or(0, |&count| count as u64)),
+            rebuilding: rebuilding.get(&member.id).map_or(0, |&count| count as u64),
             note: majority_note(member.id).or_else(|| cluster.unused_region_note(member.id)),
             state: state.label().to_owned(),
             for_us: elapsed.map(micros),
@@ -213,6 +199,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
     );
     problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
     problems.extend(metrics.unconfirmed_restart().map(|restart| format!("it {restart}")));
+    problems.extend(health.describe_finalization().map(|wait| format!("it {wait}")));
     let (peer_problems, mut notes) = metrics.peer_auth();
     problems.extend(peer_problems.into_iter().chain(status.security.reload_problems()));
     notes.extend(status.security.expiry_notes());
@@ -235,8 +222,8 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         state: metrics.node_state().label().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: Some(build_info::commit().to_owned()),
-        supported_version: Some(metrics.supported_version()),
-        disk_version: Some(metrics.disk_version()),
+        supported_version: metrics.supported_version(),
+        disk_version: metrics.disk_version(),
         pending_voters: metrics.pending_voters(),
         serving_peers: serving_peers(status),
         uptime_us: micros(status.started.elapsed()),

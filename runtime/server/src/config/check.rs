@@ -114,6 +114,11 @@ impl Config {
         let secret = secret("cluster.secret_file", &sections.cluster.secret_file);
         let mut warnings = self.warnings.clone();
         warnings.extend(security::check(sections, problems));
+        if sections.cluster.version_max == 2 {
+            warnings.push(
+                "cluster.version_max = 2 acts as 3, the oldest cluster version that this release serves".to_owned(),
+            );
+        }
         warnings.extend(self.keyspaces.iter().filter(|keyspace| keyspace.prefix.ends_with('*')).map(|keyspace| {
  format!("the keyspace prefix {:?} is not a pattern, so it holds only keys that contain the *; remove the trailing *", keyspace.prefix)
 }));
@@ -446,7 +451,8 @@ fn bootstrap_problem(error: &ConfigError) -> Option<String> {
         ConfigError::Repeated { field: "keyspace prefix" } => {
             Some("two [[keyspace]] entries have the same prefix; prefixes must be unique".to_owned())
         }
-        ConfigError::Repeated { field: "member id" } => None,
+        // The check of the member list reports these, with their place in the file.
+        ConfigError::Repeated { field: "member id" } | ConfigError::OutOfRange { field: "member id", .. } => None,
         ConfigError::Repeated { .. } | ConfigError::OutOfRange { .. } => Some(error.to_string()),
     }
 }

@@ -208,8 +208,8 @@ sections! {
         /// Fewest members with which a chain acknowledges a write, unless it has fewer replicas; 1 to 15. With 1, the loss
         /// of one disk can lose acknowledged writes. From cluster version 4 on, the highest value of any member applies.
         chain_members_min: u8 = 2, 1..=15;
-        /// Highest cluster version that this node supports: 2 to 4, or 0 for the newest. With 3, the cluster stays open
-        /// to release 0.5.0, and with 2 to 0.2.0. It cannot lower the version of a data directory.
+        /// Highest cluster version that this node supports: 3 or 4, or 0 for the newest. With 3, the cluster stays open
+        /// to release 0.5.0. The value 2 acts as 3, with a warning. It cannot lower the version of a data directory.
         version_max: u8 = 0, [0, 2, 3, 4];
     }
     /// `[timeouts]`: timeouts and intervals.
@@ -380,7 +380,7 @@ impl Sections {
         if self.cluster.version_max == 0 {
             ClusterVersion::LATEST
         } else {
-            ClusterVersion(self.cluster.version_max.into())
+            ClusterVersion(self.cluster.version_max.into()).max(ClusterVersion::OLDEST_SERVED)
         }
     }
 

@@ -70,13 +70,12 @@ impl Driver {
     /// Passes the current identity on to the peer connections and the clients' view.
     pub(super) fn publish_cluster_identity(&mut self) {
         let known = &mut self.known_admissions;
-        known.was_member |= self.node.standing() == IdentityStatus::Member;
+        known.was_member |= matches!(self.node.standing(), IdentityStatus::Finalizing | IdentityStatus::Member);
         let Some((state, sender)) = self.node.cluster().zip(self.node.sender()).filter(|_| known.was_member) else {
             return;
         };
         known.accepted.push((self.peers.me(), sender.incarnation));
         known.update(state, &self.peers.announced_identities());
-        self.frontend.endpoint.incarnations.replace(known.admissions.iter().map(|known| known.incarnation).collect());
         let identity = ClusterIdentity::new(&known.admissions, sender.incarnation);
         if identity != *self.cluster.view().identity() {
             self.peers.set_cluster_identity(identity.clone());

@@ -31,8 +31,7 @@ impl Driver {
         self.peers.review_connections();
         let mut problems = self.peers.authentication_problems();
         problems.extend(self.upgrade.problem.clone());
-        let notes = [self.peers.authentication_notes(), self.peers.version_notes()].concat();
-        self.cluster.metrics.set_peer_auth(problems, notes);
+        self.cluster.metrics.set_peer_auth(problems, self.peers.version_notes());
         self.cluster.set_peers(self.peers.link_stats());
         self.cluster.metrics.set_serving_peers(self.peers.serving_peers());
         self.cluster.set_awaited(self.node.awaited_members());
@@ -78,7 +77,7 @@ impl Driver {
         } else {
             warn!(
                 ev = "lease.settings",
-                "members with a different timeouts.lease or timeouts.election, or on release 0.1.0: {}; reads of \
+                "members with a different timeouts.lease or timeouts.election: {}; reads of \
                  chain keys may take an extra round trip until all values match",
                 names.join(", ")
             );

@@ -199,7 +199,10 @@ impl NoticeLogger {
     pub(super) fn on_standing(&mut self, standing: IdentityStatus, cluster: &Cluster) {
         let state = match standing {
             IdentityStatus::Member => NodeState::Ready,
-            IdentityStatus::Starting | IdentityStatus::Bootstrapping | IdentityStatus::Returning => NodeState::Starting,
+            IdentityStatus::Starting
+            | IdentityStatus::Bootstrapping
+            | IdentityStatus::Returning
+            | IdentityStatus::Finalizing => NodeState::Starting,
             IdentityStatus::Joining | IdentityStatus::Blank(_) => NodeState::Blank,
         };
         if standing == IdentityStatus::Joining && self.state != Some(NodeState::Blank) {

@@ -2,8 +2,8 @@
 //! they are in effect. Only the member itself does so, and only once a majority has confirmed its identity.
 
 use quorate_core::IdentityStatus;
+use quorate_core::cluster::Amendment;
 use quorate_core::cluster::Change;
-use quorate_core::cluster::{Amendment, ClusterVersion};
 use quorate_core::io::input::Input;
 use tracing::warn;
 
@@ -44,23 +44,17 @@ impl Driver {
             MemberView { name: stored.as_ref().unwrap_or(&own.configured).name.clone(), ..own.configured.clone() };
         let difference = describe_difference(&known, &wanted);
         own.has_moved |= difference.is_some();
-        // The disk version decides, because this node may have stopped before it applied the finalization.
-        if own.has_moved && self.node.disk_version() > ClusterVersion::INITIAL {
+        if own.has_moved {
             self.peers.set_moved(&wanted.peer, difference.is_some());
         }
         let difference = difference?;
-        if state.version() == ClusterVersion::INITIAL {
-            let in_files = if stored.is_none() { ", unless every member's file has the new one," } else { "" };
-            return Some(format!(
-                "{difference}. A member can announce a new address only after quorate cluster upgrade: restore the old \
-                 address{in_files} and run that first"
-            ));
-        }
         if let Some((address, holder)) = self.address_conflict(&known, &wanted) {
             return Some(format!("{difference}. {address} belongs to {holder}; configure another address"));
         }
         let amendment = Amendment::SetAddress { node: me, address: wanted.address() };
-        if let Err(error) = state.check_amendment(&amendment, state.epoch()) {
+        if state.has_served_version()
+            && let Err(error) = state.check_amendment(&amendment, state.epoch())
+        {
             return Some(format!("{difference}. The change is refused: {error}"));
         }
         if self.node.standing() == IdentityStatus::Member {

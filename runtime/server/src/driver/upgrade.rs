@@ -4,6 +4,7 @@
 use quorate_core::cluster::Change;
 use std::path::PathBuf;
 
+use quorate_core::IdentityStatus;
 use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::io::input::Input;
 use quorate_core::types::id::Epoch;
@@ -27,6 +28,10 @@ impl Driver {
     /// Takes the steps that have become due. Called in every iteration, so that a new cluster has its final epoch as
     /// early as possible.
     pub(super) fn advance_upgrade(&mut self) {
+        // No notice announces this status.
+        if self.node.standing() == IdentityStatus::Finalizing {
+            self.cluster.set_standing(IdentityStatus::Finalizing);
+        }
         if self.upgrade.problem.is_none() {
             self.raise_disk_version();
         }

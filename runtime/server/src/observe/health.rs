@@ -25,6 +25,8 @@ pub struct Health {
     pub partitions: PartitionHealth,
     /// This node is permanently fenced: it cannot serve with its current data and does not talk to other members.
     pub is_refused: bool,
+    /// This node serves no requests until the leader has finalized a cluster version that this release serves.
+    pub is_finalizing: bool,
     /// This node's disk alarms, most severe first. Filled in when the report is read.
     pub disk: Vec<Alarm>,
     /// The reason why this node's clock is not trusted to timestamp new writes. Filled in when the report is read.
@@ -105,6 +107,15 @@ impl Health {
         let unreachable = self.members.iter().filter(|member| member.way.state != PeerState::Up);
         let labels = unreachable.map(|member| format!("{} ({})", member.name, member.way.state.label()));
         labels.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Describes the wait for the cluster version, if this node is in it. Completes a sentence whose subject is the node.
+    pub(crate) fn describe_finalization(&self) -> Option<String> {
+        const WAIT: &str = "waits for a leader to finalize the cluster version, which needs a majority of the voters";
+        self.is_finalizing.then(|| match self.unreachable() {
+            missing if missing.is_empty() => WAIT.to_owned(),
+            missing => format!("{WAIT} (missing: {missing})"),
+        })
     }
 
     /// Sets each member's `since`, keeping the value from `before` if its reachability has not changed.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::NodeId;
 use quorate_core::wire::Hello;
 use tokio::net::{TcpListener, TcpStream};
@@ -111,8 +112,8 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
     let peer = (!hello.is_anonymous()).then_some(hello.from);
     let refusal = host.peers(|peers| check_hello(peers, &greeting)).err();
     // A member that suspects its removal dials out of turn, which shows a fault only if this node cannot dial it.
-    // Release 0.1.0 never does so.
-    let is_harmless = !greeting.is_from_old_release()
+    // A release that is too old is always a fault.
+    let is_harmless = greeting.announcement().supported_version >= ClusterVersion::OLDEST_SERVED
         && host.peers(|peers| match suspected_copy(peers, &greeting) {
             // A member that restarts quickly at a new address only has to try again.
             Some(_) => !peers.is_connected(hello.from),

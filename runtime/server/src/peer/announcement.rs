@@ -22,19 +22,10 @@ pub(super) struct Announcement {
 }
 
 impl Announcement {
-    /// The meaning of a hello that announces nothing.
-    pub(super) const ABSENT: Self = Self {
-        supported_version: ClusterVersion::INITIAL,
-        disk_version: ClusterVersion::INITIAL,
-        moved_to: None,
-        cluster_port: None,
-        cluster_identity: ClusterIdentity::UNKNOWN,
-        dns_name: None,
-    };
     /// The announcement of this release on an empty data directory.
     pub(super) const EMPTY_NODE: Self = Self {
         supported_version: ClusterVersion::LATEST,
-        disk_version: ClusterVersion::INITIAL,
+        disk_version: ClusterVersion::OLDEST_SERVED,
         moved_to: None,
         cluster_port: None,
         cluster_identity: ClusterIdentity::UNKNOWN,

@@ -7,8 +7,7 @@
 //!
 //! An offer has a random nonce. A proof is a keyed hash of the sender's role and both hellos, so it cannot be replayed
 //! or reflected. The acceptor proves the secret only after the dialer has, so a stranger gets no hash to guess against.
-//! A refusal carries its reason, which both sides log. Release 0.1.0 sends no offer, and the handshake with it ends after
-//! the hellos.
+//! A refusal carries its reason, which both sides log.
 //!
 //! The proof authenticates the start of a connection. Only TLS protects the messages that follow.
 
@@ -36,6 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 512;
 const STEP_BYTES_MAX: usize = 2_048;
 const REFUSAL_CHARS_MAX: usize = 400;
+const WITHOUT_OFFER: &str =
+    "runs release 0.1.0, which has no rolling upgrade; stop all nodes, then start all of them with this release";
 
 /// The extension of a hello.
 #[derive(Clone, PartialEq, Message)]
@@ -103,7 +104,7 @@ pub(super) enum HandshakeError {
 pub(super) struct Greeting {
     pub(super) hello: Hello,
     pub(super) names: Names,
-    offer: Option<Offer>,
+    offer: Offer,
     frame: Bytes,
 }
 
@@ -129,25 +130,21 @@ pub(super) struct Handshake {
 }
 
 impl Greeting {
-    pub(super) fn is_from_old_release(&self) -> bool {
-        self.offer.is_none()
-    }
-
     pub(super) fn is_renewal(&self) -> bool {
-        self.offer.as_ref().is_some_and(|offer| offer.is_renewal)
+        self.offer.is_renewal
     }
 
     pub(super) fn announcement(&self) -> Announcement {
-        let version = |number| ClusterVersion(number).max(ClusterVersion::INITIAL);
-        self.offer.as_ref().map_or(Announcement::ABSENT, |offer| Announcement {
-            supported_version: version(offer.supported_version),
-            disk_version: version(offer.disk_version),
+        let offer = &self.offer;
+        Announcement {
+            supported_version: ClusterVersion(offer.supported_version),
+            disk_version: ClusterVersion(offer.disk_version),
             moved_to: offer.moved_to.clone(),
             cluster_port: offer.cluster_port.and_then(|port| port.try_into().ok()),
             // An identity in a later format proves nothing to this release.
             cluster_identity: ClusterIdentity::parse(&offer.cluster_identity).unwrap_or_default(),
             dns_name: offer.dns_name.map(DnsNameHash),
-        })
+        }
     }
 }
 
@@ -160,7 +157,7 @@ impl Handshake {
             is_joining: false,
             requested_name: None,
             name: String::new(),
-            announcement: Announcement::ABSENT,
+            announcement: Announcement::EMPTY_NODE,
         };
         let connection = Established {
             stream: Stream::from_socket(socket),
@@ -217,8 +214,7 @@ impl Handshake {
             if let Some((hello, names, extension)) =
                 Hello::take_with_extension(buffer).map_err(HandshakeError::Malformed)?
             {
-                let offer = (!extension.is_empty()).then(|| Offer::decode(&extension[..])).transpose();
-                let offer = offer.map_err(|_| HandshakeError::MalformedStep)?;
+                let offer = Offer::decode(&extension[..]).map_err(|_| HandshakeError::MalformedStep)?;
                 return Ok(Greeting { hello, names, offer, frame: received.slice(..received.len() - buffer.len()) });
             }
             self.read().await?;
@@ -234,22 +230,22 @@ impl Handshake {
         check: impl FnOnce(&PeerCredentials) -> Result<(), String>,
     ) -> Result<Established, HandshakeError> {
         let Greeting { hello, names, offer, .. } = greeting;
+        // A peer that sends no offer cannot read a refusal either.
+        if *offer == Offer::default() {
+            return Err(HandshakeError::Refused(refusal.unwrap_or_else(|| format!("{names} {WITHOUT_OFFER}"))));
+        }
+
         let credentials = &mut self.connection.credentials;
         credentials.requested_name =
             names.applicant.split(' ').next().filter(|_| !names.applicant.is_empty()).map(String::from);
         credentials.is_joining = hello.is_anonymous() || credentials.requested_name.is_some();
-        credentials.is_open_to_clients = offer.as_ref().is_some_and(|offer| offer.is_open_to_clients);
+        credentials.is_open_to_clients = offer.is_open_to_clients;
         (credentials.name, credentials.announcement) = (names.node.clone(), greeting.announcement());
         if let Some(reason) = refusal {
             // The reason is this node's own, so it stands whether or not it reaches the peer.
-            let _ = self.refuse(greeting, &reason).await;
+            let _ = self.refuse(&reason).await;
             return Err(HandshakeError::Refused(reason));
         }
-        let Some(offer) = offer else {
-            let has_secret = self.security.cluster_secret().is_some();
-            credentials.proof = if has_secret { Proof::Unsupported } else { Proof::NotChecked };
-            return self.judge(check).map(|()| self.connection).map_err(HandshakeError::Refused);
-        };
         self.connection.is_renewal |= offer.is_renewal;
         let other_side = if self.side == Side::Dialer { Side::Acceptor } else { Side::Dialer };
         let own_proof = self.proof(self.side, greeting).map_or_default(|proof| proof.as_bytes().to_vec());
@@ -265,7 +261,7 @@ impl Handshake {
             Some(_) => Proof::Invalid,
         };
         self.connection.credentials.proof = proof;
-        let verdict = self.judge(check);
+        let verdict = check(&self.connection.credentials).inspect_err(|_| self.security.count_refusal());
         let answer = if self.side == Side::Acceptor && proof == Proof::Valid { own_proof } else { Vec::new() };
         let sent = self.send_step(answer, verdict.as_ref().err()).await;
         verdict.map_err(HandshakeError::Refused).and(sent)?;
@@ -275,14 +271,7 @@ impl Handshake {
         Ok(self.connection)
     }
 
-    fn judge(&self, check: impl FnOnce(&PeerCredentials) -> Result<(), String>) -> Result<(), String> {
-        check(&self.connection.credentials).inspect_err(|_| self.security.count_refusal())
-    }
-
-    async fn refuse(&mut self, greeting: &Greeting, reason: &String) -> Result<(), HandshakeError> {
-        if greeting.offer.is_none() {
-            return Ok(());
-        }
+    async fn refuse(&mut self, reason: &String) -> Result<(), HandshakeError> {
         self.send_step(Vec::new(), Some(reason)).await?;
         // Closing with the peer's message unread would reset the connection and discard the refusal.
         self.read_step().await.map(drop)

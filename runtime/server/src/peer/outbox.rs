@@ -79,7 +79,7 @@ impl Outbox {
         self.bytes_max = bytes_max;
     }
 
-    /// Like [`Self::push`], for a peer that reads batch frames.
+    /// Like [`Self::push`], but lets small messages share a frame.
     pub(super) fn push_batched(&mut self, message: &Message) -> usize {
         if self.shared_frame.is_full() {
             self.finish_shared_frame();
@@ -104,7 +104,7 @@ impl Outbox {
     }
 
     /// Queues a message and returns its size on the wire. If the outbox is full, drops the message and returns 0.
-    pub(super) fn push(&mut self, message: &Message) -> usize {
+    fn push(&mut self, message: &Message) -> usize {
         // Each message gets its own stream number, because other messages may be written between two frames of a large
         // one.
         self.stream = self.stream.wrapping_add(1).max(1);

@@ -21,8 +21,6 @@ pub(super) enum Proof {
     Invalid,
     /// The peer has no secret.
     Absent,
-    /// The peer runs release 0.1.0.
-    Unsupported,
 }
 
 impl Proof {
@@ -31,7 +29,6 @@ impl Proof {
             Self::NotChecked | Self::Valid => None,
             Self::Invalid => Some("has a different cluster secret"),
             Self::Absent => Some("has no cluster secret"),
-            Self::Unsupported => Some("runs a release that cannot prove the cluster secret"),
         }
     }
 }
@@ -94,13 +91,9 @@ impl PeerCredentials {
         Ok(())
     }
 
-    /// Describes how an accepted peer's authentication falls short of this node's. An older release is no fault, so it
-    /// is not included.
+    /// Describes how an accepted peer's authentication falls short of this node's.
     pub(super) fn weakness(&self, security: &Security) -> Option<&'static str> {
         let is_open = self.is_open_to_clients && security.requires_client_authentication();
-        self.proof
-            .problem()
-            .filter(|_| self.proof != Proof::Unsupported)
-            .or(is_open.then_some("serves clients without authentication"))
+        self.proof.problem().or(is_open.then_some("serves clients without authentication"))
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use quorate_console::format::size;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::storage_op::IdentityRecord;
 use quorate_storage::describe_damage;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
@@ -57,6 +58,13 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
         migration::check_space(data_dir, bytes)?;
     }
     warnings.extend(task.map(|task| describe(data_dir, &task)));
+    let (found, served) = (marker::disk_version(data_dir)?, ClusterVersion::OLDEST_SERVED);
+    if identity.is_some() && found < served {
+        warnings.push(format!(
+            "{shown} has disk version {found}, and the next start raises it to {served}, which cannot be undone; stop \
+             all nodes before you start any with this release, or first run quorate cluster upgrade with release 0.5.0"
+        ));
+    }
     Ok(warnings)
 }
 

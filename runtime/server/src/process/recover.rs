@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::Node;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_core::storage::store::Opened;
 use quorate_core::storage::wal::Lost;
@@ -17,7 +18,7 @@ use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
 use quorate_storage::{DiskOptions, Engine, MemoryStore, StartError, Wake, marker};
 use tokio::sync::Notify;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{ServeError, auto_bootstrap, quarantine};
 use crate::config::{EngineSettings, Settings};
@@ -149,7 +150,15 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
         None if bootstrap && recovered == LogPosition(0) => bootstrap_node(),
         None => empty_node(),
     };
+    // The node has had no input yet, so it has stored nothing that an older release would misread.
+    let is_old = facts.identity.is_some() && marker::disk_version(settings.data_dir())? < ClusterVersion::OLDEST_SERVED;
     let disk_version = marker::raise(settings.data_dir(), node.disk_version())?;
+    if is_old {
+        info!(
+            ev = "disk.upgrade",
+            "raised the disk version to {disk_version}; older releases cannot use this node's data"
+        );
+    }
     let node = node.with_disk_version(disk_version);
     // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
     let effective = stored_config

@@ -15,11 +15,10 @@ use crate::service::token::Tokens;
 use crate::view::Cluster;
 use quorate_core::cluster::Change;
 use quorate_core::types::config::Config;
-use quorate_core::types::id::{ClientId, Incarnation};
+use quorate_core::types::id::ClientId;
 use quorate_core::types::time::{ClockStatus, Duration};
 use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -132,8 +131,6 @@ pub struct Endpoint {
     pub(crate) slowlog: Slowlog,
     pub(crate) registry: Registry,
     pub(crate) restored_puts: RestoredPuts,
-    /// The incarnations that the host knows to have been members. Empty until this node is one.
-    pub(crate) incarnations: RefCell<BTreeSet<Incarnation>>,
     pub(crate) bookmarks: RefCell<Bookmarks>,
     pub(crate) scripts: RefCell<ScriptCache>,
     /// The node's memory budget, which the sessions share with the gRPC and HTTP calls.
@@ -204,7 +201,6 @@ impl Endpoint {
             slowlog: Slowlog::default(),
             registry: Registry::default(),
             restored_puts: RestoredPuts::default(),
-            incarnations: RefCell::default(),
             bookmarks: RefCell::default(),
             scripts: RefCell::new(ScriptCache::new(seed)),
             memory: Arc::new(MemoryBudget::with_limit(limits.all_bytes_max)),

@@ -207,8 +207,7 @@ impl Client {
     /// Adds to an integer value, at most once for each `id`.
     pub(crate) async fn add(&self, key: Bytes, delta: i64, id: OperationId) -> Result<Version, ServiceError> {
         self.check_conditional_write(&key)?;
-        // Only release 0.2.0 issued unsigned ids, and it had no additions.
-        client_ids::verify(&self.service.tokens, &self.user()?.name, &id, |_| false)?;
+        client_ids::verify(&self.service.tokens, &self.user()?.name, &id)?;
 
         let id = OperationId { client: owned(&id.client), ..id };
         let command = Command::Attempt(Attempt { when: Condition::Always, then: Edit::Add(delta), tells: false });

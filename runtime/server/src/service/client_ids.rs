@@ -11,9 +11,6 @@
 //!
 //! A partition keeps one eviction watermark for each incarnation, and each user has incarnations of its own. No id can
 //! therefore raise another user's watermark, unless its MAC is forged. That takes the cluster's secret, if there is one.
-//!
-//! Release 0.2.0 issued unsigned ids, under the node's own incarnation. Any user may use those. They are accepted only
-//! under an incarnation that the cluster has had, because a watermark is kept for good, in every checkpoint of its partition.
 
 use quorate_core::io::effect::RequestRefusal;
 use quorate_core::types::id::{ClientId, Incarnation, OperationId};
@@ -22,7 +19,7 @@ use super::error::ServiceError;
 use super::outcome;
 use super::token::Tokens;
 
-/// The first 24 bits of a signed id's incarnation. One node in 16 million has them by chance.
+/// The first 24 bits of a signed id's incarnation, by which release 0.5.0 recognizes such an id.
 const SIGNED_PREFIX: u64 = 0x00_51_1d;
 const ISSUER_BITS: u32 = 40;
 const MAC_BITS: u32 = 32;
@@ -36,18 +33,9 @@ pub(crate) fn issue(tokens: &Tokens, user: &str, serial: ClientId) -> ClientId {
     sign(tokens, user, ClientId { incarnation, boot: serial.boot, number: serial.number << MAC_BITS })
 }
 
-/// Fails unless the id of a chain write was signed for `user`, or is unsigned and may have been issued by a member.
-pub(crate) fn verify(
-    tokens: &Tokens,
-    user: &str,
-    id: &OperationId,
-    was_member: impl Fn(Incarnation) -> bool,
-) -> Result<(), ServiceError> {
-    let is_issued = |client: ClientId| match client.incarnation.0 >> ISSUER_BITS {
-        SIGNED_PREFIX => client == sign(tokens, user, client),
-        _ => was_member(client.incarnation),
-    };
-    match ClientId::parse(&id.client).is_some_and(is_issued) {
+/// Fails unless the id of a chain write was signed for `user`.
+pub(crate) fn verify(tokens: &Tokens, user: &str, id: &OperationId) -> Result<(), ServiceError> {
+    match ClientId::parse(&id.client).is_some_and(|client| client == sign(tokens, user, client)) {
         true => Ok(()),
         false => Err(outcome::refused(&RequestRefusal::NotRegistered, "")),
     }
@@ -90,7 +78,7 @@ mod tests {
     }
     fn is_accepted(tokens: &Tokens, user: &str, client: ClientId) -> bool {
         let id = OperationId { client: client.to_string().into(), sequence: 1 };
-        verify(tokens, user, &id, |incarnation| incarnation == serial(0).incarnation).is_ok()
+        verify(tokens, user, &id).is_ok()
     }
 
     #[test]
@@ -100,6 +88,7 @@ mod tests {
         assert!(!is_accepted(&tokens(), "root", client));
         assert!(!is_accepted(&Tokens::of("fruit", None), "app", client));
         for changed in [
+            serial(5),
             ClientId { boot: Boot(999), ..client },
             ClientId { number: client.number + (1 << MAC_BITS), ..client },
             ClientId { number: 5, ..client },
@@ -107,12 +96,6 @@ mod tests {
         ] {
             assert!(!is_accepted(&tokens(), "app", changed), "{changed}");
         }
-    }
-
-    #[test]
-    fn unsigned_id_is_valid_for_any_user_but_only_under_the_incarnation_of_a_member() {
-        assert!(is_accepted(&tokens(), "app", serial(5)) && is_accepted(&tokens(), "root", serial(5)));
-        assert!(!is_accepted(&tokens(), "app", ClientId { incarnation: Incarnation(8), ..serial(5) }));
     }
 
     #[test]

@@ -4,7 +4,6 @@
 
 use super::error::{ErrorKind, ServiceError};
 use super::token::Tokens;
-use crate::observe::health::Health;
 use crate::observe::metrics::{Api, Level, Metrics, Op, RequestResult};
 use crate::view::describe_clock_problem;
 use bytes::Bytes;
@@ -179,12 +178,6 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
             let message = format!("overloaded, nothing was done; retry after {millis} ms");
             ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", message)
         }
-        Outcome::Refused(RequestRefusal::NoExpiry) if context.mode == Some(Mode::Chain) => ServiceError::new(
-            ErrorKind::Unsupported,
-            "ERR",
-            "chain keyspaces need cluster version 2 for a TTL, a transaction or this command; nothing was written: \
-             run quorate cluster upgrade, which a new cluster does by itself within seconds",
-        ),
         Outcome::Refused(RequestRefusal::TooManySiblings { values }) if context.is_read => ServiceError::new(
             ErrorKind::Unsupported,
             "ERR",
@@ -226,12 +219,13 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
 fn unavailable(cause: &Unavailable, mode: Option<Mode>, write_note: &str, metrics: &Metrics) -> ServiceError {
     let (prefix, message) = match cause {
         Unavailable::Starting => {
-            let Health { awaited, disk, .. } = metrics.health();
+            let health = metrics.health();
             let restart = metrics.unconfirmed_restart();
             // A disk alarm is not the cause once the node serves some requests.
             let is_limited = restart.as_ref().is_some_and(|restart| restart.service != quorate_core::Service::None);
-            let why = match (&awaited[..], disk.first().filter(|_| !is_limited)) {
+            let why = match (&health.awaited[..], health.disk.first().filter(|_| !is_limited)) {
                 (_, Some(alarm)) => format!("this node cannot start: {alarm}"),
+                (_, None) if let Some(wait) = health.describe_finalization() => format!("this node {wait}"),
                 ([], None) => match restart {
                     Some(restart) => format!("this node {restart}"),
                     None => "this node has just started".to_owned(),
@@ -287,7 +281,6 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
     use ErrorKind::{Forgotten, Invalid, TooLarge, Unsupported};
     let error = |kind: ErrorKind, prefix: &'static str, message: &str| ServiceError::new(kind, prefix, message);
     match refusal {
-        RequestRefusal::ScanNeedsUpgrade => ScanError::NeedsUpgrade.into(),
         RequestRefusal::InvalidCursor => ScanError::InvalidCursor.into(),
         RequestRefusal::NoKeyspace => error(
             Unsupported,

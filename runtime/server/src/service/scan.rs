@@ -113,7 +113,6 @@ impl Client {
 impl From<ScanError> for ServiceError {
     fn from(error: ScanError) -> Self {
         match error {
-            ScanError::NeedsUpgrade => Self::new(ErrorKind::Unsupported, "ERR", error.to_string()),
             ScanError::InvalidCursor => Self::invalid(error.to_string()),
             _ => Self::new(ErrorKind::Unavailable, "TRYAGAIN", error.to_string()),
         }

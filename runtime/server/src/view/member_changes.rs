@@ -104,7 +104,7 @@ impl Cluster {
         };
         // The id of an initial member comes from the configuration files, so it cannot be another node's by accident.
         let name = known.filter(|_| view.bootstrap().has_member(id)).map_or(name, |known| &known.name);
-        let version = self.supported_version_of(id).unwrap_or(ClusterVersion::INITIAL);
+        let version = self.supported_version_of(id).unwrap_or(ClusterVersion::OLDEST_SERVED);
         let mut joiner = Joiner::new(member, incarnation, name.clone(), version);
         joiner.address.clone_from(address);
         // A rejoining member may have moved to another machine.

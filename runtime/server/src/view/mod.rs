@@ -93,7 +93,7 @@ impl Cluster {
             resolved: RefCell::default(),
             supported_versions: RefCell::default(),
             cluster_ports: RefCell::default(),
-            requested_disk_version: Cell::new(ClusterVersion::INITIAL),
+            requested_disk_version: Cell::new(ClusterVersion::OLDEST_SERVED),
             write_limits: RefCell::default(),
             partitions: Cell::default(),
             stats: Cell::default(),
@@ -252,6 +252,7 @@ impl Cluster {
             newcomers: self.newcomers(),
             partitions: self.partitions.get(),
             is_refused: self.is_refused(),
+            is_finalizing: self.standing() == IdentityStatus::Finalizing,
             disk: Vec::new(),
             clock: None,
         });

@@ -30,9 +30,10 @@ impl Cluster {
     pub(crate) fn unavailability(&self) -> Option<Unavailable> {
         match self.standing() {
             IdentityStatus::Member => None,
-            IdentityStatus::Starting | IdentityStatus::Bootstrapping | IdentityStatus::Returning => {
-                Some(Unavailable::Starting)
-            }
+            IdentityStatus::Starting
+            | IdentityStatus::Bootstrapping
+            | IdentityStatus::Returning
+            | IdentityStatus::Finalizing => Some(Unavailable::Starting),
             IdentityStatus::Joining | IdentityStatus::Blank(_) => Some(Unavailable::Blank),
         }
     }

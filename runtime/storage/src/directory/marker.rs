@@ -64,7 +64,7 @@ pub fn check(data_dir: &Path) -> Result<(), DirectoryError> {
 }
 
 /// Returns the disk version of a data directory.
-fn disk_version(data_dir: &Path) -> Result<ClusterVersion, DirectoryError> {
+pub fn disk_version(data_dir: &Path) -> Result<ClusterVersion, DirectoryError> {
     let guarded = guards(data_dir).filter(|(_, path)| path.is_dir()).map(|(version, _)| version).max();
     Ok(read(data_dir)?.version.max(guarded).unwrap_or(ClusterVersion::INITIAL))
 }

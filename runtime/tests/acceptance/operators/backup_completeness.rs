@@ -29,16 +29,8 @@ struct Routing {
     trigger: Option<(&'static str, usize, Action)>,
 }
 
-/// The release that the nodes behind a balancer appear to run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Release {
-    Current,
-    /// Its `Q.CLUSTER` has no identity, so the client sends none of the later options.
-    WithoutProofs,
-}
-
 impl Balancer {
-    fn start(release: Release) -> Self {
+    fn start() -> Self {
         let listener = TcpListener::bind(free_address()).unwrap();
         let balancer = Self { address: listener.local_addr().unwrap().to_string(), routing: Arc::default() };
         let routing = Arc::clone(&balancer.routing);
@@ -46,7 +38,7 @@ impl Balancer {
             for client in listener.incoming() {
                 let routing = Arc::clone(&routing);
                 // A connection ends with an error when either side closes it.
-                thread::spawn(move || relay(client?, &routing, release));
+                thread::spawn(move || relay(client?, &routing));
             }
         });
         balancer
@@ -96,7 +88,7 @@ impl Routing {
     }
 }
 
-fn relay(mut client: TcpStream, routing: &Mutex<Routing>, release: Release) -> io::Result<()> {
+fn relay(mut client: TcpStream, routing: &Mutex<Routing>) -> io::Result<()> {
     client.set_nodelay(true)?;
     let (mut input, mut upstream) = (Vec::new(), None::<(String, TcpStream)>);
     loop {
@@ -107,11 +99,7 @@ fn relay(mut client: TcpStream, routing: &Mutex<Routing>, release: Release) -> i
             None => TcpStream::connect(&target)?,
         };
         server.write_all(&bytes)?;
-        let (_, mut reply) = read_frame(&mut server, &mut Vec::new())?;
-        let field = reply.windows(10).position(|window| window == b"\nidentity\r");
-        if let Some(at) = field.filter(|_| release == Release::WithoutProofs) {
-            reply[at + 1] = b'_';
-        }
+        let (_, reply) = read_frame(&mut server, &mut Vec::new())?;
         client.write_all(&reply)?;
         upstream = Some((target, server));
     }
@@ -169,54 +157,49 @@ fn change_grant(folder: &Path, address: &str, prefix: &str) {
 
 #[test]
 fn backup_stops_when_its_user_loses_a_right_and_resumes_with_every_key() {
-    for release in [Release::Current, Release::WithoutProofs] {
-        let balancer = Balancer::start(release);
-        let source = balancer.add_cluster(&["auth.users_file=users.toml"], |folder| grant(folder, ""));
-        let (folder, node) = (source[0].folder().to_owned(), &source[0].addresses.client.to_string());
-        let writes: Vec<_> = (0..100).map(|number| format!("SET k{number} v")).collect();
-        wait_until("the keys are written", || !as_saver(node, &writes.join("\r\n")).contains('-'));
+    let balancer = Balancer::start();
+    let source = balancer.add_cluster(&["auth.users_file=users.toml"], |folder| grant(folder, ""));
+    let (folder, node) = (source[0].folder().to_owned(), &source[0].addresses.client.to_string());
+    let writes: Vec<_> = (0..100).map(|number| format!("SET k{number} v")).collect();
+    wait_until("the keys are written", || !as_saver(node, &writes.join("\r\n")).contains('-'));
 
-        let (backup, line) = (folder.join("backup"), "backup --user saver --password-file password --out");
-        balancer.after(5, "Q.SCAN", move |node| change_grant(&folder, node, "sib:"));
-        balancer.expect(line, &backup, 77, "read all keys");
-        assert!(as_saver(node, "Q.SCAN 0 COMPLETE").contains("-NOPERM user saver may not read all keys"));
-        assert!(as_saver(node, "Q.PUT sib:k v RESTORE").contains("-NOPERM RESTORE needs"));
-        change_grant(source[0].folder(), node, "");
-        balancer.expect(line, &backup, 0, "saved 100 keys");
-    }
+    let (backup, line) = (folder.join("backup"), "backup --user saver --password-file password --out");
+    balancer.after(5, "Q.SCAN", move |node| change_grant(&folder, node, "sib:"));
+    balancer.expect(line, &backup, 77, "read all keys");
+    assert!(as_saver(node, "Q.SCAN 0 COMPLETE").contains("-NOPERM user saver may not read all keys"));
+    assert!(as_saver(node, "Q.PUT sib:k v RESTORE").contains("-NOPERM RESTORE needs"));
+    change_grant(source[0].folder(), node, "");
+    balancer.expect(line, &backup, 0, "saved 100 keys");
 }
 
 #[test]
 fn backup_and_restore_do_not_continue_in_a_cluster_with_the_same_configuration() {
-    for release in [Release::Current, Release::WithoutProofs] {
-        let balancer = Balancer::start(release);
-        let [green, target, source] = [(); 3].map(|()| balancer.add_cluster(&[], |_| ()));
-        let switch_to_green = || {
-            let green = green[0].addresses.client.to_string();
-            move |target: &mut String| *target = green
-        };
-        fill(&source, b"v");
-        let backup = source[0].path("backup");
-        balancer.after(5, "Q.SCAN", switch_to_green());
-        let code = if release == Release::Current { 75 } else { 69 };
-        balancer.expect("backup --retry-for 1s --out", &backup, code, "The backup is unfinished");
-        balancer.expect("backup --out", &backup, 2, "an unfinished backup of another cluster");
-        balancer.route_to(&source);
-        balancer.expect("backup --out", &backup, 0, "saved 100 keys");
+    let balancer = Balancer::start();
+    let [green, target, source] = [(); 3].map(|()| balancer.add_cluster(&[], |_| ()));
+    let switch_to_green = || {
+        let green = green[0].addresses.client.to_string();
+        move |target: &mut String| *target = green
+    };
+    fill(&source, b"v");
+    let backup = source[0].path("backup");
+    balancer.after(5, "Q.SCAN", switch_to_green());
+    balancer.expect("backup --retry-for 1s --out", &backup, 75, "The backup is unfinished");
+    balancer.expect("backup --out", &backup, 2, "an unfinished backup of another cluster");
+    balancer.route_to(&source);
+    balancer.expect("backup --out", &backup, 0, "saved 100 keys");
 
-        balancer.route_to(&target);
-        balancer.after(50, "Q.PUT", switch_to_green());
-        balancer.expect("restore --retry-for 1s", &backup, code, "The restore is unfinished");
-        assert!(release == Release::WithoutProofs || contents(&green).is_empty());
-        balancer.route_to(&target);
-        balancer.expect("restore", &backup, 0, "restored 100 of 100 keys");
-        assert_same_contents(&source, &target);
-    }
+    balancer.route_to(&target);
+    balancer.after(50, "Q.PUT", switch_to_green());
+    balancer.expect("restore --retry-for 1s", &backup, 75, "The restore is unfinished");
+    assert!(contents(&green).is_empty());
+    balancer.route_to(&target);
+    balancer.expect("restore", &backup, 0, "restored 100 of 100 keys");
+    assert_same_contents(&source, &target);
 }
 
 #[test]
 fn restore_fails_if_the_target_is_flushed_and_resumes_with_every_key() {
-    let (source, balancer) = (start_scanning(configure(1)), Balancer::start(Release::Current));
+    let (source, balancer) = (start_scanning(configure(1)), Balancer::start());
     fill(&source, b"v");
     let (backup, target) = (back_up(&source), balancer.add_cluster(&[], |_| ()));
     balancer.after(50, "Q.PUT", |node| assert_eq!(Resp::connect(&*node).run("FLUSHDB"), Reply::ok()));
@@ -227,7 +210,7 @@ fn restore_fails_if_the_target_is_flushed_and_resumes_with_every_key() {
 
 #[test]
 fn resumed_restore_writes_the_keys_that_an_earlier_attempt_skipped() {
-    let (source, balancer) = (start_scanning(configure(1)), Balancer::start(Release::Current));
+    let (source, balancer) = (start_scanning(configure(1)), Balancer::start());
     fill(&source, &[0; 2_000]);
     (0..50).for_each(|number| put(&source, format!("small{number}").as_bytes(), b"v", &[]));
     let (backup, mut target) = (back_up(&source), balancer.add_cluster(&["storage.max_value=1KiB"], |_| ()));

@@ -13,7 +13,7 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
     });
     assert!(output.contains("0s on n1, n2") && output.contains("2s on n3"), "{output}");
     assert!(output.contains("storage.max_value differs") && !output.contains("timeouts.election differs"), "{output}");
-    wait_until("n1 logs the difference", || cluster[0].log().contains("or on release 0.1.0: n3"));
+    wait_until("n1 logs the difference", || cluster[0].log().contains("or timeouts.election: n3"));
 
     cluster[2].kill();
     cluster[2].spawn();

@@ -61,7 +61,6 @@ fn scan_in_every_way(node: &Node) -> Vec<(String, Vec<String>)> {
             );
             scans.push((label, replies));
         };
-        // At cluster version 1, a plain `SCAN` is one of the two local ones.
         for (name, scope) in [("SCAN", ""), ("SCAN", " LOCAL"), ("SCAN", " OWN"), ("Q.SCAN", "")] {
             let page =
                 |cursor: &str| resp.try_run(&format!("{name} {cursor} MATCH {prefix}* COUNT {count}{scope}")).unwrap();

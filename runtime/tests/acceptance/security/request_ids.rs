@@ -71,24 +71,12 @@ fn ids_of_one_user_do_not_block_the_new_clients_of_another() {
 }
 
 #[test]
-fn unsigned_id_is_accepted_only_under_the_incarnation_of_a_member() {
-    let nodes = start::<3>();
-    let mut root = log_in(&nodes[0], "root");
+fn unsigned_id_is_refused() {
+    let [node] = start();
+    let mut root = log_in(&node, "root");
     for invented in ["i123.b1.1", "i9223372036854775807.b1.1", "me"] {
         for write in ["Q.PUT cas:{p}a v", "Q.DEL cas:{p}a", "Q.CAS cas:{p}a NIL v"] {
             assert_refused(root.try_run(&format!("{write} ID {invented} 1")), NOT_ISSUED);
-        }
-    }
-    for (number, issuer) in nodes.iter().enumerate() {
-        // The version of an `lww` write names its coordinator's incarnation, as the ids of release 0.2.0 do.
-        let mut issuer = log_in(issuer, "root");
-        wait_until("the key is written", || issuer.try_run(&format!("SET by{number} v")).is_ok());
-        let version = issuer.try_run(&format!("Q.VERSION by{number}")).unwrap();
-        let incarnation = version.split('.').nth(2).unwrap();
-        let swap = format!("Q.CAS cas:{{p}}{number} NIL v ID {incarnation}.b1.1 1");
-        for node in &nodes {
-            let mut app = log_in(node, "app");
-            wait_until("the write gets its result", || app.try_run(&swap).map(|reply| assert_eq!(reply, "1")).is_ok());
         }
     }
 }

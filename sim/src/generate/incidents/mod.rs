@@ -9,9 +9,9 @@
 
 mod races;
 
+use super::features::Features;
 use super::outages::HUNG_DISK_LATENCY;
 use super::topology::GeneratedShape;
-use super::version2::Features;
 use super::{GenerateOptions, operations, realistic, sort_and_renumber_ops};
 
 use crate::rng::Stream;
@@ -82,7 +82,7 @@ struct Series<'a> {
 
 pub(super) fn features(seed: u64, options: &GenerateOptions) -> Features {
     let features = Features::choose(seed, options);
-    if Race::of(seed) == Race::WritesMeetFence { features.with_gc() } else { features.with_version2() }
+    if Race::of(seed) == Race::WritesMeetFence { features.with_gc() } else { features.enabled() }
 }
 
 pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {

@@ -170,7 +170,7 @@ impl Script<'_> {
         self.plan.faults.retain(|record| record.at >= at);
     }
 
-    /// In some runs, one node or all start with an old build. They are upgraded one by one, some with a rollback.
+    /// In some runs, one node or all start with the build of cluster version 3. They are upgraded one by one, some with a rollback.
     fn choose_builds(&mut self) {
         let old = match self.rng.below(8) {
             0 => vec![self.bootstrap_member()],
@@ -179,10 +179,9 @@ impl Script<'_> {
         };
         let mut at = self.soon_after(2 * self.election);
         self.crash(at, old[0]);
-        let first = self.rng.pick(&[1, 2, 3, 3]);
         for node in old {
-            self.act(0, Action::Install(node, first));
-            for &version in self.rng.pick(&[&[4][..], &[4], &[3, 4], &[4, first, 4]]) {
+            self.act(0, Action::Install(node, 3));
+            for &version in self.rng.pick(&[&[4][..], &[4], &[4, 3, 4]]) {
                 at = self.soon_after(at);
                 self.act(at, Action::Install(node, version));
             }

@@ -9,7 +9,7 @@ use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan, RealisticPlan};
 
-/// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.
+/// The start of the long fault. The cluster has been bootstrapped by then, and has some data.
 pub(super) const START: u64 = 8 * SECOND;
 /// The time at which disks fill up. No timer is due then, so a write can be the first to find out.
 pub(super) const FULL_AT: u64 = START + 37 * MS;

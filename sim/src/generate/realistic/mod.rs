@@ -212,7 +212,7 @@ fn default_cluster_plan(seed: u64, options: &GenerateOptions, rng: &mut Stream) 
     empty_plan(shape, settings)
 }
 
-/// Returns a realistic plan without requests or faults, whose cluster finalizes the newest version at once.
+/// Returns a realistic plan without requests or faults, whose cluster has the newest version.
 fn empty_plan(shape: Shape, settings: RealisticPlan) -> Plan {
     Plan { realistic: Some(settings), version4_at: Some(0), ..Plan::new(Scenario::Realistic.name(), shape) }
 }

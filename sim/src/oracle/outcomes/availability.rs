@@ -145,7 +145,8 @@ impl AvailabilityOracle {
         elapsed >= delays.timeout && phases * round_trip > delays.timeout
     }
 
-    /// Records that a node has not finished the bootstrap at time `at`. That needs every member, so a partition stops it.
+    /// Records that a node has not finished the bootstrap, or the first finalization, at time `at`. The one needs every
+    /// member and the other a leader, so a partition can stop either.
     pub(crate) fn on_bootstrapping(&mut self, at: u64) {
         self.split.take_if(|split| at + DETECTION_DELAY >= split.from);
     }

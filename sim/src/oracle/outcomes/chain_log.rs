@@ -177,12 +177,8 @@ impl ChainLogOracle {
     }
 
     /// Records the ID under which a coordinator runs a call of `op`.
-    pub(in crate::oracle) fn on_accepted(&mut self, op: u32, request_id: RequestId, is_version_1: bool) -> CheckResult {
+    pub(in crate::oracle) fn on_accepted(&mut self, op: u32, request_id: RequestId) {
         self.ops_by_request_id.insert(request_id, op);
-        match is_version_1 && self.requests[&op].request.sets_deadline() {
-            true => fail_check(Property::VersionGate, "a TTL on a chain key was accepted at cluster version 1"),
-            false => Ok(()),
-        }
     }
 
     /// Records an update that its head is writing. `is_current` says whether the node is the head in that epoch.

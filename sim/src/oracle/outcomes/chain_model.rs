@@ -53,10 +53,6 @@ impl ChainRequest {
         !self.steps.is_empty() && !self.returns_results && self.watched.is_none() && self.steps.iter().all(overwrites)
     }
 
-    pub(in crate::oracle) fn sets_deadline(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, KeyStep::Set(_, _, Some(Ttl::For(_))) | KeyStep::Expire(_)))
-    }
-
     /// Returns the state that the request writes to a key with this version and state, if it writes.
     pub(in crate::oracle) fn evaluate(
         &self,

@@ -6,7 +6,7 @@
 use crate::layout::Layout;
 use crate::oracle::outcomes::request_time::longest_round_trips;
 use quorate_core::Service;
-use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::cluster::ClusterState;
 use quorate_core::types::config::SLOW_WRITE_DEFAULT;
 use quorate_core::types::id::NodeId;
 use quorate_traces::{Fault, FaultRecord, Plan, Timeouts};
@@ -22,8 +22,6 @@ pub(super) const QUORUM_SETTLE_TIME: u64 = 6 * SECOND;
 pub(super) const LOG_SETTLE_TIME: u64 = 15 * SECOND;
 /// The longest write and sync of a disk that is not slow.
 pub(super) const FAST_SYNC_MAX: u64 = 30_000;
-/// The first cluster version in which a region serves on its own after a restart or a lost disk.
-pub(super) const REGIONAL_VERSION: ClusterVersion = ClusterVersion(3);
 
 /// The state of one machine. A change of any field starts a new stable period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,8 +65,6 @@ impl Machine {
 pub(super) struct Conditions {
     pub(super) timeouts: Timeouts,
     pub(super) chain_members_min: u8,
-    /// Whether the cluster version lets members compare their disks.
-    pub(super) compares_disks: bool,
     pub(super) layout: Layout,
     /// The longest round trip within a region, and the longest one anywhere.
     pub(super) local_round_trip: u64,
@@ -120,7 +116,6 @@ impl Conditions {
             machines: Vec::new(),
             claims: Vec::new(),
             claims_since: 0,
-            compares_disks: false,
             since: 0,
             changed_at: Vec::new(),
             linked_at: Vec::new(),
@@ -234,7 +229,6 @@ impl Conditions {
             && self.is_fast(observer)
             && self.are_linked(observer, node)
             && are_members
-            && self.compares_disks
     }
 
     pub(super) fn is_full(&self, node: usize) -> bool {
@@ -300,7 +294,7 @@ impl Conditions {
         let region = || members(cluster).filter(|&peer| self.region(peer) == self.region(node));
         claim.max(if 2 * members(cluster).filter(|&peer| confirms(peer)).count() > cluster.members_len() {
             Service::Full
-        } else if cluster.version() >= REGIONAL_VERSION && region().count() > 1 && region().all(confirms) {
+        } else if region().count() > 1 && region().all(confirms) {
             Service::Region
         } else if stable_for >= 5 * self.timeouts.request + SECOND {
             Service::LocalReads

@@ -1,7 +1,7 @@
 //! Checks that replicas and voters change only for a cause.
 
 use super::ServiceLevelOracle;
-use super::conditions::{Conditions, LOG_SETTLE_TIME, REGIONAL_VERSION, index, members};
+use super::conditions::{Conditions, LOG_SETTLE_TIME, index, members};
 use crate::oracle::property::{CheckResult, Property, fail_check};
 use quorate_core::cluster::ClusterState;
 use quorate_core::types::id::{NodeId, PartitionRef};
@@ -12,7 +12,6 @@ impl ServiceLevelOracle {
         if self.latest.as_ref().is_some_and(|latest| latest.epoch() >= cluster.epoch()) {
             return Ok(());
         }
-        self.conditions.compares_disks = cluster.version() >= REGIONAL_VERSION;
         let Some(before) = self.latest.replace(cluster.clone()) else { return Ok(()) };
         let (conditions, stable_for) = (&self.conditions, at - self.conditions.since);
         let is_healthy = stable_for >= LOG_SETTLE_TIME + self.progress.readmission_delay(conditions)

@@ -67,7 +67,7 @@ use status::StatusClaims;
 use std::collections::BTreeMap;
 use transfers::Transfers;
 
-/// The time by which a new cluster has been finalized and has ordered its chains.
+/// The time by which a new cluster has ordered its chains.
 const FIRST_LAYOUT_TIME: u64 = 10 * SECOND;
 const ROUND_TRIP_MAX: u64 = 300_000;
 

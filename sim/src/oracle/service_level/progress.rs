@@ -3,7 +3,7 @@
 //! Each check finds the work that is outstanding although nothing prevents it. Work that stays outstanding for longer
 //! than its bound is a violation. The bounds grow with the round trip and with the bytes written so far.
 
-use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONAL_VERSION, SECOND, index, members};
+use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Excusable, Property, fail_check, node_id_at};
@@ -217,7 +217,7 @@ impl Progress {
         nodes: &[usize],
         partition: PartitionRef,
     ) -> Option<Work> {
-        let is_enabled = self.down_after > 0 && cluster.version() >= REGIONAL_VERSION;
+        let is_enabled = self.down_after > 0;
         let replicas = cluster.replicas(partition.group, partition.id);
         let mut holders = replicas.old_replicas().map(|slot| index(slot.node));
         let node = holders.find(|&node| is_enabled && (!conditions.is_up(node) || conditions.is_broken(node)))?;
@@ -259,8 +259,7 @@ fn rebuild_work(
     let local = || sources().filter(|slot| conditions.region(index(slot.node)) == conditions.region(node));
     let has_local_levels =
         cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.rules().levels == Levels::PerRequest);
-    let is_regional = cluster.version() >= REGIONAL_VERSION
-        && has_local_levels
+    let is_regional = has_local_levels
         && local().count() > 0
         && !cluster.is_in_sync_for_region(partition, node_id_at(node))
         && local().all(is_available);
@@ -290,7 +289,7 @@ fn scattered_chain(conditions: &Conditions, cluster: &ClusterState, nodes: &[usi
     let replicas = |partition: PartitionRef| cluster.replicas(partition.group, partition.id);
     let is_complete =
         |partition| replicas(partition).replicas().all(|slot| slot.counted && nodes.contains(&index(slot.node)));
-    if cluster.version() < REGIONAL_VERSION || !cluster.each_partition().all(is_complete) {
+    if !cluster.each_partition().all(is_complete) {
         return None;
     }
     let is_scattered = |partition: &PartitionRef| {

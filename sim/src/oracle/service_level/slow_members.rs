@@ -2,7 +2,7 @@
 //!
 //! The other deadlines count such a member as dead, and so say nothing when a vote, a source or a target must be that one.
 
-use super::conditions::{Conditions, REGIONAL_VERSION, index, members};
+use super::conditions::{Conditions, index, members};
 use super::progress::{Progress, Work, leaving_replica};
 use quorate_core::Service;
 use quorate_core::cluster::ClusterState;
@@ -21,11 +21,7 @@ impl Progress {
             .voters()
             .iter()
             .filter(|it| nodes.contains(&index(it.node)) && cluster.as_voter(it.node) == Some(**it));
-        if conditions.slow_step() == 0
-            || cluster.version() < REGIONAL_VERSION
-            || !nodes.iter().all(is_sound)
-            || 2 * voting.count() <= cluster.voters().len()
-        {
+        if conditions.slow_step() == 0 || !nodes.iter().all(is_sound) || 2 * voting.count() <= cluster.voters().len() {
             return Vec::new();
         }
 

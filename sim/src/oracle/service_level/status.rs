@@ -39,7 +39,6 @@ impl StatusClaims {
         // The command line corrects the status for members that are connected but do not serve.
         let reached: Vec<usize> = members(cluster).filter(|&peer| conditions.are_connected(node, peer)).collect();
         let is_settled = stable_for >= QUORUM_SETTLE_TIME
-            && conditions.compares_disks
             && reached.contains(&node)
             && reached.iter().all(|&peer| conditions.claims[peer] == Service::Full)
             && cluster.each_partition().all(|it| cluster.replicas(it.group, it.id).stage() == Stage::Settled)

@@ -4,7 +4,7 @@ use super::Check;
 
 use crate::oracle::property::Property::JustifiedExclusion;
 
-use quorate_core::cluster::{Change, ClusterVersion, PartitionChange, Step};
+use quorate_core::cluster::{Change, PartitionChange, Step};
 
 use quorate_core::io::message::{Body, ChainMessage, ConfigLogMessage};
 use quorate_core::types::id::NodeId;
@@ -55,7 +55,7 @@ impl ExclusionOracle {
 
     fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
         match body {
-            Body::Chain(ChainMessage::Confirm { of, round: 0 }) if check.cluster.version() >= ClusterVersion(3) => {
+            Body::Chain(ChainMessage::Confirm { of, round: 0 }) => {
                 let serving = check.cluster.replicas(of.group, of.partition).chain().serving;
                 // The same message also serves a request, and asks another region for its progress.
                 let is_probe = check.view.node.in_flight() == 0 && !check.cluster.has_regions();

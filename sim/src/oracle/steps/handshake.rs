@@ -6,7 +6,7 @@ use super::topics::{CONFIGURATION, CONNECTION, FACT, IDENTITY, MEMBER_STATE, PRO
 use super::{Check, Subscriber, fact_in};
 use crate::oracle::property::Property::{ClockForward, Handshake, PeerCatchUp};
 use quorate_core::cluster::Change;
-use quorate_core::io::effect::{IdentityNotice, MembershipNotice, Notice};
+use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
 use quorate_core::io::storage_op::{Fact, Step};
 use quorate_core::types::id::{Boot, Incarnation, LogPosition, NodeId};
@@ -74,9 +74,11 @@ impl HandshakeOracle {
             Some(Input::Propose { change: Change::Alone(_) }) => self.is_forced = true,
             _ => {}
         }
+        if matches!(check.view.node.standing(), IdentityStatus::Finalizing | IdentityStatus::Member) {
+            self.check_confirmation(check);
+        }
         for notice in check.notices() {
             match notice {
-                Notice::Identity(IdentityNotice::Ready) => self.on_ready(check),
                 Notice::Membership(MembershipNotice::Down { node }) => drop(self.awaited.remove(node)),
                 Notice::Configuration(_) if !check.has_forced_recovery => self.check_admissions(check),
                 _ => {}
@@ -183,7 +185,8 @@ impl HandshakeOracle {
         }
     }
 
-    fn on_ready(&self, check: &Check<'_>) {
+    /// Checks the step in which a node that has joined or restarted becomes a member.
+    fn check_confirmation(&self, check: &Check<'_>) {
         let config = check.view.config;
         let has_restarted = check.view.node.sender().is_some_and(|own| own.boot > Boot(config.counters_from + 1));
         match self.status {

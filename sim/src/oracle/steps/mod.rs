@@ -323,7 +323,7 @@ impl Oracles {
                 check.notify(recovery, |oracle| oracle.on_step(check));
                 foreign.into_iter().for_each(|input| recovery::check_foreign_message(check, input));
                 check.notify(records, |oracle| oracle.on_step(check, clocks));
-                if view.node.standing() == IdentityStatus::Bootstrapping {
+                if matches!(view.node.standing(), IdentityStatus::Bootstrapping | IdentityStatus::Finalizing) {
                     available.on_bootstrapping(view.at);
                 }
                 let open = (0..).zip(ops.iter()).filter(|(_, op)| op.what.is_some() && op.outcome.is_none());

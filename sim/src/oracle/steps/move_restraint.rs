@@ -9,7 +9,7 @@ use super::restore::RestoreOracle;
 use super::topics::{CONFIGURATION, FACT, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::MoveRestraint;
-use quorate_core::cluster::{Change, ClusterState, ClusterVersion, PartitionChange, Replicas, Stage, Step};
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Replicas, Stage, Step};
 use quorate_core::types::coverage::CoveragePoint;
 use quorate_core::types::id::{GroupId, NodeId, PartitionRef};
 use serde::{Deserialize, Serialize};
@@ -169,7 +169,7 @@ impl Decision<'_, '_> {
         let has_spare = !cluster.is_chain(group)
             && local.count() >= 3
             && cluster.keyspaces_of(group).all(|it| usize::from(it.n) == size && it.r.max(it.w) < it.n);
-        (is_sound && has_spare && cluster.version() > ClusterVersion::INITIAL).then_some(target)
+        (is_sound && has_spare).then_some(target)
     }
 
     /// Returns how many of the replicas other than `source` share the region, the zone and the rack of `node`.

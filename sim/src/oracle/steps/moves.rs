@@ -7,7 +7,7 @@ use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Top
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::MoveLimit;
 use quorate_core::Input;
-use quorate_core::cluster::{Change, ClusterVersion, PartitionChange, Stage, Step, Voter};
+use quorate_core::cluster::{Change, PartitionChange, Stage, Step, Voter};
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
 use quorate_core::types::id::{Epoch, NodeId, Term};
@@ -83,11 +83,7 @@ impl MoveOracle {
             let Step::WriteBoth { replicas } = step else { continue };
             let sources = cluster.replicas(*group, *partition).old_replicas().map(|it| it.node);
             let nodes: BTreeSet<NodeId> = sources.chain(replicas.iter().copied()).collect();
-            // At cluster version 1, the limit is for the whole cluster.
-            let count = match cluster.version() {
-                ClusterVersion::INITIAL => moves.len(),
-                _ => nodes.iter().map(|node| moves.iter().filter(|it| it.contains(node)).count()).max().unwrap_or(0),
-            };
+            let count = nodes.iter().map(|node| moves.iter().filter(|it| it.contains(node)).count()).max().unwrap_or(0);
             check.require_always(MoveLimit, count < limit, || {
                 format!(
                     "starts a move of partition {partition} among {nodes:?} beside {count} others; the limit is {limit}"

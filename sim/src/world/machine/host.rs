@@ -23,7 +23,7 @@ use quorate_core::types::limits::Limits;
 use quorate_core::types::row::Row;
 use quorate_core::types::time::Duration;
 use quorate_core::{Effect, IdentityStatus, Node};
-use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Plan, Shape};
+use quorate_traces::{CrashPoint, DiskFate, DiskPlan, OperatorAction, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -100,23 +100,46 @@ pub(crate) struct Host {
 
 /// Returns the highest version that the builds of a plan support.
 pub(crate) fn newest_build(plan: &Plan) -> ClusterVersion {
-    match (plan.version3_at, plan.version4_at) {
-        (_, Some(_)) => ClusterVersion(4),
-        (Some(_), None) => ClusterVersion(3),
-        (None, None) => ClusterVersion(2),
-    }
+    if plan.version4_at.is_some() { ClusterVersion(4) } else { ClusterVersion::OLDEST_SERVED }
 }
 
-/// The cluster versions of a machine. They stay at 1 in a plan without operator steps or a finalization.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+/// Returns the build with which a machine first starts. An earlier trace may name one that is no peer any more.
+fn first_build(plan: &Plan, id: NodeId) -> ClusterVersion {
+    let installed = plan.operator.iter().rev().find_map(|step| match step.action {
+        OperatorAction::Install(node, version) if step.at == 0 && node == id => Some(ClusterVersion(version)),
+        _ => None,
+    });
+    installed.unwrap_or(ClusterVersion::LATEST).clamp(ClusterVersion::OLDEST_SERVED, newest_build(plan))
+}
+
+/// Returns the version at which the metadata of a plan begins.
+pub(crate) fn first_version(plan: &Plan) -> ClusterVersion {
+    let builds = (1..=plan.shape.cluster.nodes).map(|id| first_build(plan, NodeId(id)));
+    let common_build = builds.min().filter(|_| plan.version4_at == Some(0));
+    plan.first_version.map(ClusterVersion).or(common_build).unwrap_or(ClusterVersion::OLDEST_SERVED)
+}
+
+/// The cluster versions of a machine.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct HostVersions {
+    /// See [`Node::with_bootstrap_version`].
+    pub(crate) first: ClusterVersion,
     /// The highest version that the installed build supports.
     pub(crate) build: ClusterVersion,
     /// The version that the disk's format allows, and (`disk_at_start`) the one that the process's hello announces.
     pub(crate) disk: ClusterVersion,
     pub(crate) disk_at_start: ClusterVersion,
-    /// Whether even an empty or restored disk gets the format of the build before a process starts.
-    pub(crate) is_raised_at_start: bool,
+    /// Whether even an empty or restored disk gets the format of the build before a process starts. An operator raises
+    /// formats itself.
+    is_raised_at_start: bool,
+}
+
+impl HostVersions {
+    fn new(plan: &Plan, id: NodeId) -> Self {
+        let (first, build) = (first_version(plan), first_build(plan, id));
+        let disk = first.max(ClusterVersion::OLDEST_SERVED);
+        Self { first, build, disk, disk_at_start: disk, is_raised_at_start: plan.operator.is_empty() }
+    }
 }
 
 /// The state of a machine's process.
@@ -222,8 +245,8 @@ pub(crate) enum EmptyDisk {
 }
 
 impl Host {
-    pub(crate) fn new(shape: &Shape, index: u32, gc_delay: Option<u64>) -> Self {
-        let seed = shape.seed;
+    pub(crate) fn new(plan: &Plan, index: u32, gc_delay: Option<u64>) -> Self {
+        let (shape, seed) = (&plan.shape, plan.shape.seed);
         Self {
             id: NodeId(index + 1),
             clock: HostClock::new(&shape.clocks[index as usize]),
@@ -261,7 +284,7 @@ impl Host {
             is_bootstrap_node: index < shape.cluster.nodes,
             is_created: false,
             backups: Vec::new(),
-            versions: HostVersions::default(),
+            versions: HostVersions::new(plan, NodeId(index + 1)),
         }
     }
 
@@ -362,7 +385,7 @@ impl Host {
             self.versions.disk = self.versions.build;
         }
         self.versions.disk_at_start = self.versions.disk;
-        let node = node.with_disk_version(self.versions.disk);
+        let node = node.with_bootstrap_version(self.versions.first).with_disk_version(self.versions.disk);
         // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;
@@ -474,7 +497,7 @@ impl Host {
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
         self.rows_at_crash = None;
-        self.versions.disk = ClusterVersion::INITIAL;
+        self.versions.disk = self.versions.first.max(ClusterVersion::OLDEST_SERVED);
         (self.open_failures, self.may_hide_rot, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
     }

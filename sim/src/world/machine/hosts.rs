@@ -125,7 +125,7 @@ impl Hosts {
                     limits: plan.fixed_limits().expect("the plan has been checked"),
                     value_bytes_max: plan.value_limit(NodeId(node + 1)),
                     has_partial_reads,
-                    ..Host::new(shape, node, gc_delay)
+                    ..Host::new(plan, node, gc_delay)
                 })
                 .collect(),
             network: Network::new(seed, nodes, cx.layout.clone(), &shape.net, &shape.scheduler, &plan.directives)
@@ -214,6 +214,7 @@ impl Hosts {
                 IdentityStatus::Starting
                 | IdentityStatus::Bootstrapping
                 | IdentityStatus::Returning
+                | IdentityStatus::Finalizing
                 | IdentityStatus::Member,
             ) => false,
             None => host.is_given_up() || !host.is_created,

@@ -14,7 +14,7 @@ use crate::world::context::Context;
 use crate::world::event::Event;
 use quorate_core::Input;
 use quorate_core::io::storage_op::{StoreError, StoreOp, StoreOutcome};
-use quorate_core::types::id::StoreToken;
+use quorate_core::types::id::{Owner, StoreToken};
 use quorate_core::types::row::{RowKind, RowValue};
 use quorate_core::types::version::{Record, Summary};
 use quorate_traces::FaultKind;
@@ -37,6 +37,13 @@ impl Hosts {
     ) -> Option<StoreOutcome> {
         let host = &mut self.all[node];
         let Process::Up(running) = &mut host.process else { return None };
+        // A backfill begins with a scan of the index's header, and has one operation in flight.
+        if let Some(until) = cx.plan.unindexed_until.filter(|until| token.owner == Owner::Backfill && cx.now < *until) {
+            running.reads.insert(token, PendingRead::Late(op));
+            cx.schedule_at(until, node, Event::Read { node: node as u32, generation: host.generation, token });
+            return None;
+        }
+
         let fails = self.read_errors > 0 && host.rng.below(1_000_000) < u64::from(self.read_errors);
         let mut read_now = |op| match fails {
             true => {

@@ -42,14 +42,10 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    pub(super) fn new(hosts: &mut Hosts, steps: &[OperatorStep], newest_build: ClusterVersion) -> Self {
+    pub(super) fn new(steps: &[OperatorStep], newest_build: ClusterVersion) -> Self {
         let mut fleet = Self { newest_build, ..Self::default() };
-        hosts.all.iter_mut().for_each(|host| host.versions.build = newest_build);
         for step in steps {
             match step.action {
-                OperatorAction::Install(node, version) if step.at == 0 => {
-                    hosts.all[index(node)].versions.build = ClusterVersion(version).min(newest_build);
-                }
                 OperatorAction::ReuseName(node, other) => drop(fleet.names.insert(node, other)),
                 OperatorAction::ReuseAddress(node, other) => drop(fleet.addresses.insert(node, other)),
                 _ => {}
@@ -96,8 +92,6 @@ impl Fleet {
         let newcomers = joiners(hosts, &state, at).filter(|id| !state.is_member(*id));
         survey.newcomers = newcomers.map(|id| Newcomer::new(self.name(id), self.address(id))).collect();
         survey.set_state(state);
-        // An old build does not report its metadata.
-        survey.state.take_if(|_| versions.build == ClusterVersion::INITIAL);
         survey
     }
 
@@ -201,7 +195,7 @@ impl Fleet {
 
     /// Restarts a node with another build. There is no rollback once `cluster upgrade` has raised a disk format.
     pub(super) fn install(&self, cx: &mut Context, hosts: &mut Hosts, node: usize, build: ClusterVersion) {
-        let build = build.min(self.newest_build);
+        let build = build.clamp(ClusterVersion::OLDEST_SERVED, self.newest_build);
         let versions = &mut hosts.all[node].versions;
         if build > versions.build || build < versions.build && build >= versions.disk && !self.has_begun_upgrade {
             versions.build = build;

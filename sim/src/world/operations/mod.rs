@@ -64,8 +64,8 @@ struct RunningCommand {
 }
 
 impl Operations {
-    /// Returns the operator of a plan, if it has steps, and installs each machine's first build.
-    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts, plan: &Plan) -> Result<Option<Self>, String> {
+    /// Returns the operator of a plan, if it has steps.
+    pub(super) fn new(cx: &mut Context, plan: &Plan) -> Result<Option<Self>, String> {
         let steps = &plan.operator[..];
         if steps.is_empty() {
             return Ok(None);
@@ -75,7 +75,7 @@ impl Operations {
         let percent = (100 * shape.timeouts.election).div_ceil(Config::default().election_timeout.as_micros());
         let mut rng = Stream::new(shape.seed, Purpose::Operations, 2);
         Ok(Some(Self {
-            fleet: Fleet::new(hosts, steps, super::machine::host::newest_build(plan)),
+            fleet: Fleet::new(steps, super::machine::host::newest_build(plan)),
             steps: Arc::new(steps.to_vec()),
             next_step: 0,
             timeouts: Timeouts::default().scaled(percent),
@@ -188,10 +188,8 @@ impl Operations {
     }
 
     fn follow(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState, step: &Advice) {
-        // Version 1 cannot lower its replica count, so it may need a spare.
-        let uses_spares = self.has_spares || cluster.version() == ClusterVersion::INITIAL;
         match (step, step.command()) {
-            (Advice::Restart(name), _) if uses_spares => self.fleet.provide_spare(cx, hosts, cluster, name),
+            (Advice::Restart(name), _) if self.has_spares => self.fleet.provide_spare(cx, hosts, cluster, name),
             (Advice::Stop { name, .. }, _) => self.fleet.stop_joiner(cx, hosts, cluster, name),
             (Advice::SeparateCluster(name), _) => self.fleet.give_up_recovery(cx, hosts, cluster, name),
             // Advice about a member that is down applies only if it is gone.

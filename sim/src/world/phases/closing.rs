@@ -9,7 +9,6 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::keyspace::Versions;
 use quorate_core::types::version::Record;
@@ -54,7 +53,7 @@ pub(super) fn start_closing_writes(
     Phase::ClosingWrites { deadline, writes }
 }
 
-/// Starts a scan that must complete, if the plan has scans and the cluster has version 2 and all its replicas.
+/// Starts a scan that must complete, if the plan has scans and the cluster has all its replicas.
 pub(super) fn start_final_scan(
     cx: &mut Context,
     clients: &mut Clients,
@@ -67,8 +66,7 @@ pub(super) fn start_final_scan(
         let mut replicas = cluster.replicas(group, partition).replicas();
         replicas.all(|replica| replica.counted && hosts.is_intact_member(replica.node.0 as usize - 1))
     };
-    let is_required = !clients.scans.is_empty() && cluster.version() > ClusterVersion::INITIAL;
-    if !is_required || cx.oracles.has_undetected_rollback() || !cluster.each_partition().all(is_complete) {
+    if clients.scans.is_empty() || cx.oracles.has_undetected_rollback() || !cluster.each_partition().all(is_complete) {
         return Phase::during(Outage::first(cx, hosts, service));
     }
     let members = (0..hosts.len()).filter(|&node| hosts.is_member(node)).map(node_id_at).collect();

@@ -16,7 +16,6 @@ use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
 use quorate_core::Node;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::cluster::availability::{failures_without, keyspace_health};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Versions;
@@ -74,7 +73,7 @@ impl Outage {
         let cluster = node.cluster()?;
         let is_safe =
             failures_without(cluster, plan.n, |member| hosts.is_member(index(member)), &node.write_limits()).is_empty();
-        if !is_safe || cluster.version() < ClusterVersion(3) {
+        if !is_safe {
             plan.kind = OutageKind::Stop;
         }
         match plan.kind {

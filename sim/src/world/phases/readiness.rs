@@ -7,7 +7,7 @@ use crate::world::event::Event;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
 use quorate_core::IdentityStatus;
-use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::cluster::ClusterState;
 
 /// Returns whether no messages are in flight and no node is busy, so that no earlier request can overtake a read that
 /// starts now. A disconnected client may also have left a request in flight.
@@ -27,8 +27,7 @@ pub(super) fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
     const BACKOFF_TIMEOUTS_MAX: u64 = 16;
     let has_excluded = |cluster: &ClusterState| {
         let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
-        cluster.version() >= ClusterVersion(3)
-            && chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
+        chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
     };
     cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * cx.plan.shape.timeouts.election
         && hosts.all.iter().filter_map(|host| host.cluster()).any(has_excluded)

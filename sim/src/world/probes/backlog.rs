@@ -7,7 +7,6 @@ use crate::oracle::{Observation, Property, node_id_at};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::version::Version;
 use quorate_traces::{Latency, Shape};
 use serde::{Deserialize, Serialize};
@@ -61,7 +60,7 @@ impl BacklogProbe {
 
     pub(in crate::world) fn check(&mut self, cx: &mut Context, hosts: &Hosts, node: usize) {
         let host = &hosts.all[node];
-        let Some(cluster) = host.cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL) else {
+        let Some(cluster) = host.cluster() else {
             return;
         };
         for key in 0..cx.keys.len() {

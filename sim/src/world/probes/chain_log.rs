@@ -16,7 +16,7 @@ use quorate_core::types::version::Hlc;
 const EXPIRY_HORIZON: u64 = 300_000;
 
 /// Returns the update that a step writes to a chain's log, if it does.
-pub(super) fn update_of(step: &Step) -> Option<Update> {
+fn update_of(step: &Step) -> Option<Update> {
     let Step::Put { row, value } = step else { return None };
     let update = (row.range.kind == RowKind::Chain).then(|| Update::decode(value)).flatten()?;
     // The checkpoint and the client rows share the range.

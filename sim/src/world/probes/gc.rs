@@ -4,7 +4,6 @@ use crate::oracle::{KeyWrite, Leftover, Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::storage_op::Step;
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::row::{RowKind, RowRange};
@@ -105,7 +104,7 @@ impl Hosts {
         self.gc_delay?;
         let leftover = |node: usize, key: usize| {
             let (host, info) = (&self.all[node], &cx.keys[key]);
-            let cluster = host.cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL)?;
+            let cluster = host.cluster()?;
             let replicas = cluster.replicas(info.partition.group, info.partition.id);
             let position = replicas.replicas().position(|slot| slot.node == host.id)?;
             // Only anti-entropy is sure to bring a tombstone to the first replica.

@@ -5,7 +5,6 @@ use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use bytes::Bytes;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::storage::store::{IndexStatus, check_index};
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::row::{RowKind, RowRange, RowValue};
@@ -14,30 +13,22 @@ use std::collections::BTreeSet;
 impl Host {
     /// Checks the indexes of `count` of the partitions that clients use, starting at number `from`.
     pub(in crate::world) fn check_indexes(&self, cx: &mut Context, from: usize, count: usize) {
-        let violation = |partition: PartitionRef| match self.index_status(partition) {
-            IndexStatus::Absent => None,
-            IndexStatus::Wrong(key) => {
-                let (node, PartitionRef { group, id: partition }) = (self.id, partition);
-                let reason = format!("index row {key:?} of partition {partition} of group {group} on {node} is wrong");
-                Some((Property::IndexConsistency, reason))
-            }
-            _ => (self.cluster()?.version() == ClusterVersion::INITIAL)
-                .then(|| (Property::VersionGate, format!("{} stored an index row at cluster version 1", self.id))),
+        let wrong_row = |partition: PartitionRef| match self.index_status(partition) {
+            IndexStatus::Wrong(key) => Some((partition, key)),
+            _ => None,
         };
-        let found = cx.keys.partitions(from).take(count).find_map(violation);
-        if self.cluster().is_some_and(|cluster| cluster.version() > ClusterVersion::INITIAL) {
-            cx.mark_checked(Property::IndexConsistency);
-        }
-        if let Some((property, reason)) = found {
-            cx.observe(Observation::OperationFailed { property, reason });
+        let found = cx.keys.partitions(from).take(count).find_map(wrong_row);
+
+        cx.mark_checked(Property::IndexConsistency);
+        if let Some((PartitionRef { group, id: partition }, key)) = found {
+            let reason = format!("index row {key:?} of partition {partition} of group {group} on {} is wrong", self.id);
+            cx.observe(Observation::OperationFailed { property: Property::IndexConsistency, reason });
         }
     }
 
     /// Returns whether the node has yet to build a partition's index, or to delete a discarded one.
     pub(in crate::world) fn is_backfill_due(&self, partition: PartitionRef) -> bool {
-        let Some(cluster) = self.cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL) else {
-            return false;
-        };
+        let Some(cluster) = self.cluster() else { return false };
         let is_unfinished = match self.index_status(partition) {
             IndexStatus::Absent => cluster.replicas(partition.group, partition.id).replica_on(self.id).is_some(),
             status => status != IndexStatus::Complete,

@@ -1,12 +1,11 @@
 //! Layout probes: check each message and write against the cluster version and the current layout.
 
-use super::chain_log::update_of;
 use crate::oracle::{Observation, Property};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::message::{Body, Message};
-use quorate_core::io::storage_op::Step;
+use quorate_core::io::storage_op::{Fact, Step};
 use quorate_core::types::id::NodeId;
 
 impl Hosts {
@@ -19,7 +18,7 @@ impl Hosts {
         message: &Message,
     ) -> bool {
         let version = message.body.min_version();
-        if version == ClusterVersion::INITIAL && !matches!(message.body, Body::ConfigLog(_)) {
+        if version <= ClusterVersion::OLDEST_SERVED && !matches!(message.body, Body::ConfigLog(_)) {
             return true;
         }
         let (sender, build) = (&self.all[node], self.all[to.0 as usize - 1].versions.build);
@@ -37,23 +36,20 @@ impl Hosts {
     /// Checks that a node stores nothing that its disk format does not allow, or that it has confirmed not to store.
     pub(in crate::world) fn check_stored_step(&self, cx: &mut Context, node: usize, step: &Step) {
         let host = &self.all[node];
-        if step.min_version() > host.versions.disk {
-            let reason = format!(
-                "{} issued a step of cluster version {} before it raised its disk format",
-                host.id,
-                step.min_version()
-            );
-            cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
-        }
         match step {
-            // Only a build that knows version 2 can produce such an update, which spares most runs the decoding.
-            Step::Put { .. }
-                if host.versions.disk == ClusterVersion::INITIAL
-                    && host.versions.build > host.versions.disk
-                    && update_of(step).is_some_and(|update| update.expiry.is_some()) =>
-            {
-                let reason = format!("{} stored a chain update with a TTL before it raised its disk format", host.id);
-                cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
+            Step::Fact(fact) => {
+                let version = match &**fact {
+                    Fact::Cluster(row) => row.min_version(),
+                    Fact::Entry { entry, .. } => entry.change.min_version(),
+                    _ => return,
+                };
+                if version > host.versions.disk {
+                    let reason = format!(
+                        "{} stored a row of cluster version {version} before it raised its disk format",
+                        host.id
+                    );
+                    cx.observe(Observation::OperationFailed { property: Property::VersionGate, reason });
+                }
             }
             Step::Merge { row, .. } | Step::AssignDot { row, .. } => {
                 let Some(cluster) = host.cluster() else { return };

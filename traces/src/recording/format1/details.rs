@@ -52,7 +52,6 @@ fn strip_response(response: &mut ClientResponse) {
         Outcome::Evaluated { is_applied: true, observation } => Outcome::Changed { before: Some(encode(observation)) },
         Outcome::Evaluated { is_applied: false, observation } => Outcome::Unmet { held: Some(encode(observation)) },
         Outcome::Refused(RequestRefusal::ClientEvicted) => Outcome::Unknown,
-        Outcome::Refused(RequestRefusal::ScanNeedsUpgrade) => Outcome::Refused(RequestRefusal::NotAChain),
         Outcome::Refused(RequestRefusal::InvalidCursor) => Outcome::Refused(RequestRefusal::NoKeyspace),
         _ => return,
     };

@@ -112,7 +112,7 @@ impl Backup {
         let Created { manifest, resumed_files } = match &self.survivor {
             Some(data_dir) => Created { manifest: survivor::create(console, data_dir, out)?, resumed_files: 0 },
             None => {
-                let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
+                let (cluster, jobs) = (self.cluster.discover()?, Jobs::new()?);
                 let mut sessions = Session::several(&cluster, self.cluster.jobs.into(), &jobs)?;
                 create(console, &jobs, &mut sessions, out, self.level)?
             }
@@ -135,7 +135,7 @@ impl Restore {
             let advice = "Nothing was written. Use a complete backup, or pass --accept-partial";
             return Err(advise(failure(Exit::Violation, risk), advice));
         }
-        let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
+        let (cluster, jobs) = (self.cluster.discover()?, Jobs::new()?);
         let mut sessions = Session::several(&cluster, self.cluster.jobs.into(), &jobs)?;
         let Restored { keys, expired_values, resumed_files } =
             Restoration::new(console, &source, &mut sessions[0])?.run(&mut sessions, self.skip_incompatible)?;
@@ -160,17 +160,10 @@ impl Restore {
 }
 
 impl ClusterArgs {
-    fn discover(&self, console: &Console) -> Result<Cluster, Failure> {
+    fn discover(&self) -> Result<Cluster, Failure> {
         let (addresses, access) = (self.addr.clone(), self.access.load()?);
         let settings = Settings { addresses, access, timeout: self.timeout, retry_for: self.retry_for };
-        let cluster = runtime()?.block_on(Cluster::discover(settings))?;
-        if cluster.has_old_release {
-            console.note(
-                "the cluster has nodes of release 0.2.0, which cannot prove that a reply is complete; do not change \
-                 auth.users_file until this command has ended, and expect no failover between such nodes",
-            );
-        }
-        Ok(cluster)
+        runtime()?.block_on(Cluster::discover(settings))
     }
 }
 

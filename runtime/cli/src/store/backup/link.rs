@@ -1,8 +1,7 @@
 //! One connection to a node, on which every reply is known to come from the right cluster and to be complete.
 //!
 //! Each request names the cluster with the option `CLUSTER`, and a scan has the option `COMPLETE`, so the node checks
-//! both while it executes the request. A node of release 0.2.0 has neither option. It is asked for its incarnation and the
-//! user's rights before and after each batch instead, which misses only a change that is undone within one batch.
+//! both while it executes the request.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use quorate_server::tls::Socket;
 
 use super::failure;
 use crate::shared::exit::{Exit, Failure};
-use crate::store::error_reply::{connection_failure, reply_failure};
+use crate::store::error_reply::connection_failure;
 use crate::store::same_cluster::OTHER_CLUSTER;
 use crate::store::transfer::layout::Layout;
 
@@ -22,14 +21,8 @@ pub(super) type Request<'a> = Vec<&'a [u8]>;
 pub(super) struct Link {
     connection: Connection<Socket>,
     timeout: Duration,
-    proof: Proof,
-}
-
-enum Proof {
     /// The argument of the `CLUSTER` option.
-    Options(String),
-    /// The node's incarnation, which `Q.CLUSTER` must still report.
-    Overviews(String),
+    cluster: String,
 }
 
 impl Link {
@@ -40,40 +33,20 @@ impl Link {
         trusted: &[String],
         timeout: Duration,
     ) -> Result<Self, Failure> {
-        let proof = match &layout.identity {
-            Some(identity) if identity.is_empty() => return Err(unusable("this node is not a member yet")),
-            Some(identity) => {
-                let shared = identity.shortened(|incarnation| trusted.contains(&incarnation.to_string()));
-                Proof::Options(shared.ok_or_else(|| unusable(OTHER_CLUSTER))?.to_string())
-            }
-            None if trusted.contains(&layout.incarnation) => Proof::Overviews(layout.incarnation.clone()),
-            None => return Err(unusable("this node's release cannot prove that it belongs to the same cluster")),
-        };
-        Ok(Self { connection, timeout, proof })
+        if layout.identity.is_empty() {
+            return Err(unusable("this node is not a member yet"));
+        }
+        let shared = layout.identity.shortened(|incarnation| trusted.contains(&incarnation.to_string()));
+        Ok(Self { connection, timeout, cluster: shared.ok_or_else(|| unusable(OTHER_CLUSTER))?.to_string() })
     }
 
     /// Sends the requests without waiting in between, and returns their replies. After an error, the link is unusable.
     pub(super) async fn send(&mut self, requests: &[Request<'_>]) -> Result<Vec<Reply>, Failure> {
-        match &self.proof {
-            Proof::Options(cluster) => {
-                for request in requests {
-                    let complete: &[&[u8]] = if request[0] == b"Q.SCAN" { &[b"COMPLETE"] } else { &[] };
-                    self.connection.push(&[request, complete, &[b"CLUSTER", cluster.as_bytes()]].concat());
-                }
-                self.receive(requests.len()).await
-            }
-            Proof::Overviews(incarnation) => {
-                let incarnation = incarnation.clone();
-                self.connection.push(&[b"Q.CLUSTER"]);
-                requests.iter().for_each(|request| self.connection.push(request));
-                self.connection.push(&[b"Q.CLUSTER"]);
-                let mut replies = self.receive(requests.len() + 2).await?;
-                for overview in [replies.remove(requests.len() + 1), replies.remove(0)] {
-                    check_overview(&overview, &incarnation)?;
-                }
-                Ok(replies)
-            }
+        for request in requests {
+            let complete: &[&[u8]] = if request[0] == b"Q.SCAN" { &[b"COMPLETE"] } else { &[] };
+            self.connection.push(&[request, complete, &[b"CLUSTER", self.cluster.as_bytes()]].concat());
         }
+        self.receive(requests.len()).await
     }
 
     /// Sends `TIME`, which has no options.
@@ -91,17 +64,6 @@ impl Link {
             io::Result::Ok(replies)
         };
         exchange.await.map_err(connection_failure)
-    }
-}
-
-fn check_overview(overview: &Reply, incarnation: &str) -> Result<(), Failure> {
-    if let Reply::Error(message) = overview {
-        return Err(reply_failure(message));
-    }
-    match Layout::parse(overview).filter(|layout| layout.incarnation == incarnation) {
-        Some(layout) if layout.reads_all_keys => Ok(()),
-        Some(_) => Err(failure(Exit::Permission, "this user may no longer read all keys")),
-        None => Err(unusable("another node has answered on the same connection")),
     }
 }
 

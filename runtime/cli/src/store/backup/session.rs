@@ -5,7 +5,6 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_core::io::scan::ScanError;
 use quorate_server::client::{Reply, reply_text};
 use tokio::runtime::Runtime;
 
@@ -80,14 +79,7 @@ impl<'a> Session<'a> {
 
     /// Sends one request, once. An error reply is a failure.
     pub(super) fn call(&mut self, request: Request<'_>) -> Result<Reply, Failure> {
-        match self.pipeline(&[request])?.into_iter().next().expect("each request has a reply") {
-            Reply::Error(message)
-                if self.layout.is_upgraded && message.ends_with(&ScanError::NeedsUpgrade.to_string()) =>
-            {
-                Err(failure(Exit::Temporary, "the cluster has not finalized its version yet; all members must be up"))
-            }
-            reply => accepted(reply),
-        }
+        accepted(self.pipeline(&[request])?.into_iter().next().expect("each request has a reply"))
     }
 
     /// Sends the requests without waiting in between, once, and returns the replies.

@@ -74,7 +74,7 @@ pub(super) fn incompatibility(cluster: &Cluster, entry: &Entry) -> Option<String
     {
         describe(format!("a value has {size} bytes, but storage.max_value is {}", layout.value_bytes_max))
     } else {
-        entry.excess_over(if cluster.has_old_release { limits } else { limits.for_restore() }).and_then(describe)
+        entry.excess_over(limits.for_restore()).and_then(describe)
     }
 }
 

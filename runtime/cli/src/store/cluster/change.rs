@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_core::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
+use quorate_core::cluster::{Amendment, AmendmentError, ClusterState};
 use quorate_core::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
 use quorate_core::types::id::{EntryId, Epoch, NodeId};
 use quorate_core::types::time::Instant;
@@ -97,7 +97,7 @@ impl ChangeArgs {
     ) -> CommandResult {
         self.orders.execute(console, async {
             let report = self.orders.survey().await?;
-            let state = report.survey.state.as_ref().ok_or_else(|| no_metadata_error(&report))?;
+            let state = report.survey.state.as_ref().ok_or_else(no_metadata_error)?;
             let planned_at = self.planned_at.map_or(state.epoch(), Epoch);
             if planned_at > state.epoch() {
                 let (given, current) = (planned_at.0, state.epoch().0);
@@ -216,12 +216,7 @@ fn is_committed(state: &ClusterState, amendment: &Amendment) -> bool {
     state.is_in_effect(amendment) || reserved.as_ref() == Some(amendment)
 }
 
-fn no_metadata_error(report: &Report) -> Failure {
-    let name = report.survey.seen_by.clone();
-    let supported = report.supported_version(&name);
-    if supported == ClusterVersion::INITIAL {
-        return refused(&Refusal::Unsupported { name, supported, needed: ClusterVersion(2) });
-    }
+fn no_metadata_error() -> Failure {
     let error =
         anyhow::anyhow!("no member returned the cluster's metadata; nothing was changed. See: quorate cluster status");
     Failure { exit: Exit::Temporary, error }

@@ -6,7 +6,6 @@ use quorate_core::types::keyspace::Mode;
 use quorate_server::internal::status::{DomainStatus, KeyspaceStatus, MemberStatus, PendingKeyspace, StatusDocument};
 
 use super::replica_status::abbreviate_list;
-use super::survey::read_version;
 
 /// Describes the layout in a merged status report.
 pub(super) fn lines(status: &StatusDocument) -> Vec<String> {
@@ -32,7 +31,7 @@ pub(super) fn lines(status: &StatusDocument) -> Vec<String> {
         let weight = |member: &MemberStatus| format!("{}={}", member.name, member.weight);
         lines.push(format!("weights    {}", members.iter().map(weight).collect::<Vec<_>>().join(", ")));
     }
-    lines.push(format!("versions   cluster version {}; {}", read_version(status.cluster_version), builds(members)));
+    lines.push(format!("versions   cluster version {}; {}", status.cluster_version, builds(members)));
     lines
 }
 
@@ -62,10 +61,7 @@ fn builds(members: &[MemberStatus]) -> String {
     for member in members {
         let build = match &member.node {
             None => "unknown".to_owned(),
-            Some(node) => {
-                let [supported, disk] = [node.supported_version, node.disk_version].map(read_version);
-                format!("{} (supports {supported}, disk {disk})", node.version)
-            }
+            Some(node) => format!("{} (supports {}, disk {})", node.version, node.supported_version, node.disk_version),
         };
         builds.entry(build).or_default().push(&member.name);
     }

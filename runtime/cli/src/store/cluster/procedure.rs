@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_core::cluster::{AmendmentError, ClusterVersion};
+use quorate_core::cluster::AmendmentError;
 use quorate_core::operator::{
     Command, Condition, Instruction, Link, MemberReport, Obstacle, Outcome, Procedure, Refusal, Reply, Survey, Timeouts,
 };
@@ -187,7 +187,7 @@ pub(super) fn refused(refusal: &Refusal) -> Failure {
 /// Sends an order. Only denied access is an error, because repeating the order cannot help.
 async fn send(orders: &ControlArgs, report: &Report, to: &str, instruction: &Instruction) -> Result<Reply, Failure> {
     let Some(member) = report.member(to) else { return Ok(Reply::Unreachable) };
-    let words = encode(instruction, report.supported_version(to));
+    let words = encode(instruction);
     match orders.try_command(member, &words.iter().map(String::as_bytes).collect::<Vec<_>>()).await {
         Ok(None) => Ok(Reply::Accepted),
         Ok(Some(reason)) => Ok(Reply::Refused(reason)),
@@ -196,12 +196,12 @@ async fn send(orders: &ControlArgs, report: &Report, to: &str, instruction: &Ins
     }
 }
 
-/// Returns the RESP command for a member that supports the cluster version `supported`.
-fn encode(instruction: &Instruction, supported: ClusterVersion) -> Vec<String> {
+/// Returns the RESP command for an instruction.
+fn encode(instruction: &Instruction) -> Vec<String> {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     match instruction {
-        Instruction::AdmitNew(name) if supported > ClusterVersion::INITIAL => words(&["Q.ADMIT", name, "NEW"]),
-        Instruction::Admit(name) | Instruction::AdmitNew(name) => words(&["Q.ADMIT", name]),
+        Instruction::AdmitNew(name) => words(&["Q.ADMIT", name, "NEW"]),
+        Instruction::Admit(name) => words(&["Q.ADMIT", name]),
         Instruction::Rejoin(name) => words(&["Q.REJOIN", name]),
         Instruction::Remove(name) => words(&["Q.REMOVE", name]),
         Instruction::RemoveLost(name) => words(&["Q.REMOVE", name, "LOST"]),

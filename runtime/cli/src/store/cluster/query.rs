@@ -211,7 +211,6 @@ impl AdminClient {
         Ok(report)
     }
 
-    /// Returns `None` also for release 0.1.0, which has no such route.
     pub(super) async fn fetch_metadata(&self, address: &str) -> Option<ClusterState> {
         read_metadata(&self.get(address, "/v1/metadata").await.ok()?)
     }
@@ -248,16 +247,10 @@ impl AdminClient {
                     ));
                 }
                 (401 | 403, _) => QueryError::Refused(response.message()),
-                _ if host.is_some() => {
+                _ => {
                     return Err(Failure::usage(format!(
                         "{address} does not offer {path}; check that it is an admin port, and ask a member that runs \
                          this release"
-                    )));
-                }
-                _ => {
-                    return Err(Failure::usage(format!(
-                        "{address} does not offer /stopz; check that it is an admin port, and use quorate cluster \
-                         status for a node of release 0.2.0 or earlier"
                     )));
                 }
             },

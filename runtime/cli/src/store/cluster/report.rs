@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_console::format::{format_duration, format_elapsed, grouped, size};
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::operator::{Advice, Survey, advice};
 use quorate_core::types::config::Member;
 use quorate_server::internal::ClusterIdentity;
@@ -16,7 +15,7 @@ use serde::Deserialize;
 
 use super::received::Received;
 use super::replica_status::{HintBacklog, abbreviate_list, comparison_summary, hint_backlogs};
-use super::survey::{read_status, read_version};
+use super::survey::read_status;
 use super::table::table_lines;
 use super::{layout, settings};
 use crate::shared::console::Console;
@@ -51,11 +50,6 @@ impl Report {
 
     pub(super) fn member(&self, name: &str) -> Option<&MemberStatus> {
         self.members().iter().find(|member| member.name == name)
-    }
-
-    /// Returns the latest cluster version that a member is known to support.
-    pub(super) fn supported_version(&self, name: &str) -> ClusterVersion {
-        read_version(self.details(name).and_then(|node| node.supported_version))
     }
 
     /// Returns the name and admin address of each member.
@@ -291,7 +285,7 @@ mod tests {
         };
         let value = json!({
             "schema": "quorate.status/1", "cluster": "prod", "epoch": 1, "verdict": if lost > 0 { "fail" } else { "degraded" },
-            "summary": format!("as {me} sees it"), "seen_by": me, "newcomers": [], "log": [],
+            "summary": format!("as {me} sees it"), "seen_by": me, "newcomers": [], "log": [], "cluster_version": 4,
             "partitions": { "all": 16, "ok": 0, "quorum": 16 - lost, "lost": lost, "failures_tolerated": 0, "weakest": 0 },
             "keyspaces": [{ "prefix": "lin:", "mode": "register", "n": 3, "r": 2, "w": 2 }],
             "members": [member("n1"), member("n2"), member("n3")],

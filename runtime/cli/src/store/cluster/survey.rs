@@ -1,6 +1,6 @@
-//! Converts the documents of the admin endpoint into the core's types. Fields that release 0.1.0 lacks get defaults.
+//! Converts the documents of the admin endpoint into the core's types.
 
-use quorate_core::cluster::{ClusterRow, ClusterState, ClusterVersion};
+use quorate_core::cluster::{ClusterRow, ClusterState};
 use quorate_core::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::{Epoch, NodeId};
@@ -28,6 +28,7 @@ pub(super) fn read_metadata(body: &[u8]) -> Option<ClusterState> {
     let mut document: Value = serde_json::from_slice(body).ok()?;
     let raw: BootstrapConfig = serde_json::from_value(document.get_mut("bootstrap")?.take()).ok()?;
     let mut rows: Vec<ClusterRow> = serde_json::from_value(document.get_mut("rows")?.take()).ok()?;
+    // Release 0.5.0 lists the rows of cluster version 3 separately.
     if let Some(later) = document.get_mut("later_rows") {
         let later: Vec<ClusterRow> = serde_json::from_value(later.take()).ok()?;
         // The layout in `rows` is then only the part that version 2 has.
@@ -43,11 +44,6 @@ pub(super) fn read_metadata(body: &[u8]) -> Option<ClusterState> {
     rows.into_iter().for_each(|row| state.merge_row(row));
     let is_valid = state.changed_partitions().all(|(group, partition)| state.has_partition(group, partition));
     is_valid.then_some(state)
-}
-
-/// Reads a cluster version, which release 0.1.0 does not report.
-pub(super) fn read_version(version: Option<ClusterVersion>) -> ClusterVersion {
-    version.unwrap_or(ClusterVersion::INITIAL)
 }
 
 fn read_member(entry: &MemberStatus, epoch: Epoch) -> MemberReport {
@@ -86,7 +82,7 @@ fn read_node(entry: &NodeDetails, epoch: Epoch) -> Option<NodeReport> {
     // No setting of a server turns the rebalancer off.
     node.rebalances = true;
     node.uptime = Duration::from_micros(entry.uptime_us);
-    node.supported_version = read_version(entry.supported_version);
-    node.disk_version = read_version(entry.disk_version);
+    node.supported_version = entry.supported_version;
+    node.disk_version = entry.disk_version;
     Some(node)
 }

@@ -400,7 +400,7 @@ pub(super) async fn is_ready(Endpoint { access, admin, .. }: &Endpoint) -> bool 
 /// Returns the cluster version that a node has applied, if it answers.
 async fn cluster_version(Endpoint { access, admin, .. }: &Endpoint) -> Option<ClusterVersion> {
     let response = http::get(access, admin, "/v1/status", None, Duration::from_secs(5)).await.ok()?;
-    serde_json::from_slice::<StatusDocument>(&response.body).ok()?.cluster_version
+    Some(serde_json::from_slice::<StatusDocument>(&response.body).ok()?.cluster_version)
 }
 
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are

@@ -1,6 +1,5 @@
 //! `quorate keys`: lists the keys of a cluster, one per line.
 
-mod per_member;
 mod quorum;
 mod replies;
 
@@ -51,10 +50,7 @@ impl Keys {
     fn list(&self, mut emit: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
         let overview = Overview::fetch(&self.nodes)?;
         let nodes = self.nodes.within(overview.identity.clone());
-        if quorum::list(&nodes, &overview, &self.pattern, &mut emit)? {
-            return Ok(());
-        }
-        per_member::list(&nodes, &overview, &self.pattern, &mut emit)
+        quorum::list(&nodes, &overview, &self.pattern, &mut emit)
     }
 }
 

@@ -14,34 +14,30 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 const ATTEMPTS_MIN: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Calls `emit` once for each key. Returns false, before any call of it, if the cluster has no quorum scan.
+/// Calls `emit` once for each key.
 pub(super) fn list(
     given: &NodeArgs,
     overview: &Overview,
     pattern: &str,
     emit: &mut impl FnMut(&[u8]) -> Result<(), Failure>,
-) -> Result<bool, Failure> {
-    let members = overview.members.iter().map(|member| given.at(&member.address));
+) -> Result<(), Failure> {
+    let members = overview.addresses.iter().map(|address| given.at(address));
     let mut nodes: Vec<NodeArgs> = [given.clone()].into_iter().chain(members).collect();
     let mut cursor = "0".to_owned();
     loop {
         let mut command = vec!["Q.SCAN", &cursor, "MATCH", pattern];
         command.extend(overview.scan_level.iter().flat_map(|level| ["LEVEL", level]));
-        let reply = match call_any(&mut nodes, &command, cursor == "0") {
-            Err(failure) if cursor == "0" && is_unsupported(&failure) => return Ok(false),
-            reply => reply?,
-        };
-        let (next, keys) = page(reply, "Q.SCAN")?;
+        let (next, keys) = page(call_any(&mut nodes, &command)?)?;
         keys.iter().try_for_each(|key| emit(key))?;
         if next == "0" {
-            return Ok(true);
+            return Ok(());
         }
         cursor = next;
     }
 }
 
 /// Sends a command to each node in turn until one succeeds, and leaves that node first.
-fn call_any(nodes: &mut [NodeArgs], command: &[&str], is_first_page: bool) -> Result<Reply, Failure> {
+fn call_any(nodes: &mut [NodeArgs], command: &[&str]) -> Result<Reply, Failure> {
     let (started, mut attempts) = (Instant::now(), 0);
     // A member's refusal says more than another member's closed port.
     let mut refusal = None;
@@ -50,9 +46,7 @@ fn call_any(nodes: &mut [NodeArgs], command: &[&str], is_first_page: bool) -> Re
             Ok(reply) => return Ok(reply),
             Err(failure) => failure,
         };
-        // After the first page, only a member that lags behind the upgrade can lack the command.
-        let is_lagging = !is_first_page && is_unsupported(&failure);
-        if !is_lagging && !matches!(failure.exit, Exit::Temporary | Exit::Unreachable) {
+        if !matches!(failure.exit, Exit::Temporary | Exit::Unreachable) {
             return Err(failure);
         }
         attempts += 1;
@@ -65,10 +59,4 @@ fn call_any(nodes: &mut [NodeArgs], command: &[&str], is_first_page: bool) -> Re
         nodes.rotate_left(1);
         std::thread::sleep(RETRY_PAUSE);
     }
-}
-
-/// Returns whether the node runs release 0.1.0, or its cluster is at version 1.
-fn is_unsupported(failure: &Failure) -> bool {
-    let message = failure.error.to_string();
-    failure.exit == Exit::Usage && (message.contains("unknown command") || message.contains("quorate cluster upgrade"))
 }

@@ -1,4 +1,4 @@
-//! The calls and replies that both kinds of listing use.
+//! The calls and replies of a listing.
 
 use anyhow::anyhow;
 
@@ -12,35 +12,19 @@ use quorate_server::internal::ClusterIdentity;
 /// The parts of `Q.CLUSTER` that a listing needs.
 pub(super) struct Overview {
     pub(super) identity: ClusterIdentity,
-    pub(super) members: Vec<Member>,
-    pub(super) epoch: Reply,
-    pub(super) write_quorum_min: usize,
+    /// The client addresses of the members.
+    pub(super) addresses: Vec<String>,
     /// The level at which a scan finds every acknowledged write, unless the keyspaces' own levels do.
     pub(super) scan_level: Option<String>,
-}
-
-pub(super) struct Member {
-    pub(super) name: String,
-    pub(super) address: String,
 }
 
 impl Overview {
     pub(super) fn fetch(node: &NodeArgs) -> Result<Self, Failure> {
         let overview = call(node, &["Q.CLUSTER"])?;
-        let (Some(Reply::Array(members)), Some(epoch)) = (field(&overview, "members"), field(&overview, "epoch"))
-        else {
-            return Err(unexpected("Q.CLUSTER"));
-        };
-        let text = |map: &Reply, name: &str| field(map, name).and_then(reply_text).unwrap_or_default();
-        let member = |member| Member { name: text(member, "name"), address: text(member, "address") };
-        // Release 0.1.0 does not report its write quorum.
-        let write_quorum_min = match field(&overview, "write_quorum_min") {
-            Some(Reply::Integer(minimum)) => usize::try_from(*minimum).unwrap_or(1),
-            _ => 1,
-        };
+        let Some(Reply::Array(members)) = field(&overview, "members") else { return Err(unexpected("Q.CLUSTER")) };
+        let addresses = members.iter().filter_map(|member| field(member, "address").and_then(reply_text)).collect();
         let scan_level = field(&overview, "scan_level").and_then(reply_text).filter(|level| level != "keyspace");
-        let (members, epoch) = (members.iter().map(member).collect(), epoch.clone());
-        Ok(Self { identity: identity_in(overview), members, epoch, write_quorum_min, scan_level })
+        Ok(Self { identity: identity_in(overview), addresses, scan_level })
     }
 }
 
@@ -51,12 +35,12 @@ pub(super) fn call(node: &NodeArgs, words: &[&str]) -> Result<Reply, Failure> {
     }
 }
 
-/// Splits the reply to a scan command into the next cursor and the keys.
-pub(super) fn page(reply: Reply, command: &str) -> Result<(String, Vec<Vec<u8>>), Failure> {
-    let Reply::Array(page) = reply else { return Err(unexpected(command)) };
-    let Ok([next, Reply::Array(keys)]) = <[Reply; 2]>::try_from(page) else { return Err(unexpected(command)) };
-    let bytes = |key| if let Reply::BulkString(key) = key { Ok(key) } else { Err(unexpected(command)) };
-    Ok((reply_text(&next).ok_or_else(|| unexpected(command))?, keys.into_iter().map(bytes).collect::<Result<_, _>>()?))
+/// Splits the reply to `Q.SCAN` into the next cursor and the keys.
+pub(super) fn page(reply: Reply) -> Result<(String, Vec<Vec<u8>>), Failure> {
+    let Reply::Array(page) = reply else { return Err(unexpected("Q.SCAN")) };
+    let Ok([next, Reply::Array(keys)]) = <[Reply; 2]>::try_from(page) else { return Err(unexpected("Q.SCAN")) };
+    let bytes = |key| if let Reply::BulkString(key) = key { Ok(key) } else { Err(unexpected("Q.SCAN")) };
+    Ok((reply_text(&next).ok_or_else(|| unexpected("Q.SCAN"))?, keys.into_iter().map(bytes).collect::<Result<_, _>>()?))
 }
 
 /// Returns a field of a RESP2 map, which is an array of alternating names and values.
@@ -76,7 +60,7 @@ pub(super) fn incomplete(reason: &str) -> Failure {
     Failure { exit: Exit::Temporary, error }
 }
 
-pub(super) fn unexpected(command: &str) -> Failure {
+fn unexpected(command: &str) -> Failure {
     Failure {
         exit: Exit::Unreachable,
         error: anyhow!("unexpected reply to {command}; check that the address is a Quorate node"),

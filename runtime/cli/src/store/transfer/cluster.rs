@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_server::client::{Connection, Reply};
-use quorate_server::internal::ClusterIdentity;
 use quorate_server::tls::Socket;
 
 use super::identity::Identity;
@@ -33,8 +32,6 @@ pub(crate) struct Cluster {
     pub(crate) layout: Layout,
     /// The incarnations that are known to have belonged to the cluster. Only nodes that know one of them are used.
     pub(crate) incarnations: Vec<String>,
-    /// Whether one of the members that answered runs release 0.2.0.
-    pub(crate) has_old_release: bool,
     /// The address that described the cluster, and so is known to have accepted the user.
     pub(crate) first_address: String,
     /// Whether advertised addresses lead to the members from here. Through a tunnel, they may lead elsewhere.
@@ -50,7 +47,7 @@ impl Settings {
             Reply::Error(message) => return Err(reply_failure(&message)),
             reply => Layout::parse(&reply).ok_or_else(|| {
                 Failure::usage(
-                    "this node's release does not support backups; upgrade it, or use its own quorate binary",
+                    "this node's release is too old for this command; upgrade it, or use its own quorate binary",
                 )
             })?,
         };
@@ -97,18 +94,16 @@ impl Cluster {
         };
 
         // A node that has never been a member cannot say which cluster is meant, except by naming the members.
-        let is_member = |layout: &&Layout| !layout.identity.as_ref().is_some_and(ClusterIdentity::is_empty);
+        let is_member = |layout: &&Layout| !layout.identity.is_empty();
         let mut layout = [&first].into_iter().chain(&answers).find(is_member).unwrap_or(&first).clone();
-        let (mut trusted, mut has_old_release) =
-            (BTreeSet::from_iter(layout.incarnations()), layout.identity.is_none());
+        let mut trusted = BTreeSet::from_iter(layout.incarnations());
         while let Some(at) = answers.iter().position(|it| it.incarnations().any(|known| trusted.contains(&known))) {
             let member = answers.swap_remove(at);
             trusted.extend(member.incarnations());
-            has_old_release |= member.identity.is_none();
             layout.value_bytes_max = layout.value_bytes_max.min(member.value_bytes_max);
         }
         let incarnations = trusted.into_iter().collect();
-        Ok(Self { settings, layout, incarnations, has_old_release, first_address, uses_advertised })
+        Ok(Self { settings, layout, incarnations, first_address, uses_advertised })
     }
 
     pub(crate) fn identity(&self) -> Identity {

@@ -1,6 +1,5 @@
 //! A node's description of its cluster, from `Q.CLUSTER`.
 
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::keyspace::Mode;
 use quorate_server::client::{Reply, reply_text};
 use quorate_server::internal::ClusterIdentity;
@@ -10,8 +9,7 @@ use super::identity::ClusterSummary;
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub(crate) summary: ClusterSummary,
-    /// `None` from release 0.2.0, which also lacks the options `CLUSTER`, `COMPLETE` and `RESTORE`.
-    pub(crate) identity: Option<ClusterIdentity>,
+    pub(crate) identity: ClusterIdentity,
     /// The name of the node that answered.
     pub(crate) node: String,
     /// That node's incarnation. Empty if it has none yet.
@@ -22,8 +20,6 @@ pub(crate) struct Layout {
     /// Whether the user may read every key.
     pub(crate) reads_all_keys: bool,
     pub(crate) writes_all_keys: bool,
-    /// Whether the node's disk is ready for cluster version 2. If the cluster is not there yet, it soon will be.
-    pub(crate) is_upgraded: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -65,10 +61,7 @@ impl Layout {
                 fingerprint: text(reply, "fingerprint")?,
                 partitions: number(reply, "partition_count").filter(|partitions| *partitions > 0)?,
             },
-            identity: match text(reply, "identity") {
-                Some(identity) => Some(ClusterIdentity::parse(&identity)?),
-                None => None,
-            },
+            identity: ClusterIdentity::parse(&text(reply, "identity")?)?,
             node: text(reply, "seen_by")?,
             incarnation: text(reply, "incarnation")?,
             members: list(reply, "members", member)?,
@@ -76,13 +69,12 @@ impl Layout {
             value_bytes_max: number(reply, "max_value")?,
             reads_all_keys: number::<u8>(reply, "reads_all_keys")? == 1,
             writes_all_keys: number::<u8>(reply, "writes_all_keys")? == 1,
-            is_upgraded: number::<u32>(reply, "disk_version")? > ClusterVersion::INITIAL.0,
         })
     }
 
     /// Returns the incarnations that the node knows to belong to its cluster, including its own.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = String> {
-        let listed = self.identity.iter().flat_map(ClusterIdentity::incarnations).map(|it| it.to_string());
+        let listed = self.identity.incarnations().map(|it| it.to_string());
         listed.chain([self.incarnation.clone()]).filter(|incarnation| !incarnation.is_empty())
     }
 

@@ -337,13 +337,12 @@ impl Metrics {
         self.disk_version.set(disk.0.into());
     }
 
-    /// Returns this node's durable disk version, or the initial one until its storage is open.
+    /// Returns this node's durable disk version, or the oldest served one until its storage is open.
     pub fn disk_version(&self) -> ClusterVersion {
-        ClusterVersion(self.disk_version.get() as u32).max(ClusterVersion::INITIAL)
+        ClusterVersion(self.disk_version.get() as u32).max(ClusterVersion::OLDEST_SERVED)
     }
 
-    /// Returns the highest cluster version that this node supports. A program's own host stays at the released one,
-    /// because it recovers the node from the released view of the disk, which omits later rows.
+    /// Returns the highest cluster version that this node supports.
     pub(crate) fn supported_version(&self) -> ClusterVersion {
         self.version_max.get().copied().unwrap_or(ClusterVersion::LATEST).max(self.disk_version())
     }

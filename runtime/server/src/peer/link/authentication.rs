@@ -8,7 +8,7 @@ use quorate_core::types::id::NodeId;
 
 use super::{Link, Peers};
 use crate::peer::handshake::HandshakeError;
-use crate::peer::trust::{PeerCredentials, Proof};
+use crate::peer::trust::PeerCredentials;
 use crate::security::Security;
 use crate::tls::Port;
 
@@ -94,16 +94,6 @@ impl Peers {
                 connection.wake();
             }
         }
-    }
-
-    /// Describes each connected member whose release cannot prove the cluster secret.
-    pub(crate) fn authentication_notes(&self) -> Vec<String> {
-        let is_old = |link: &Link| {
-            link.connection.as_ref().is_some_and(|current| current.credentials.proof == Proof::Unsupported)
-        };
-        let names =
-            self.links.iter().filter(|(_, link)| is_old(link)).filter_map(|(peer, _)| self.member_names.get(peer));
-        names.map(|name| format!("{name} has not proved the cluster secret, because it runs release 0.1.0")).collect()
     }
 
     /// Describes each member that was refused, or whose authentication is weaker than this node's.

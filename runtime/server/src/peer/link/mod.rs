@@ -223,11 +223,7 @@ impl Peers {
             return;
         };
         self.counters.sent += 1;
-        let bytes = if self.versions.allows_batch_frames() {
-            link.outbox.push_batched(message)
-        } else {
-            link.outbox.push(message)
-        };
+        let bytes = link.outbox.push_batched(message);
         match message.body {
             Body::Repair(_) => self.counters.repair_bytes += bytes as u64,
             Body::Hint(HintMessage::Bring { .. }) => self.counters.brought_bytes += bytes as u64,

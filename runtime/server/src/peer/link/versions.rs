@@ -18,7 +18,8 @@ const REFUSALS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Versions {
-    cluster: ClusterVersion,
+    /// The version that a peer must support.
+    required: ClusterVersion,
     supported: ClusterVersion,
     disk: ClusterVersion,
     /// The reasons for which nodes that are not members were refused, each with its latest time.
@@ -28,28 +29,24 @@ pub(super) struct Versions {
 impl Default for Versions {
     fn default() -> Self {
         Self {
-            cluster: ClusterVersion::INITIAL,
+            required: ClusterVersion::OLDEST_SERVED,
             supported: ClusterVersion::LATEST,
-            disk: ClusterVersion::INITIAL,
+            disk: ClusterVersion::OLDEST_SERVED,
             refusals: BTreeMap::new(),
         }
     }
 }
 
 impl Versions {
-    pub(super) fn allows_batch_frames(&self) -> bool {
-        self.cluster > ClusterVersion::INITIAL
-    }
-
     fn refusal(&self, PeerCredentials { name, announcement, .. }: &PeerCredentials) -> Option<String> {
         let name = if name.is_empty() { "the peer" } else { name };
-        (announcement.supported_version < self.cluster).then(|| {
+        (announcement.supported_version < self.required).then(|| {
             format!(
-                "{} runs a release that supports only cluster version {}, but this cluster has version {}; start it \
-                 with a newer release, and without a lower cluster.version_max",
+                "{} runs a release that supports only cluster version {}, but this cluster needs version {}; start it \
+                 with this release, and without a lower cluster.version_max",
                 name.escape_debug(),
                 announcement.supported_version,
-                self.cluster
+                self.required
             )
         })
     }
@@ -60,9 +57,9 @@ impl Peers {
         (self.versions.supported, self.versions.disk) = (supported, disk);
     }
 
-    /// Sets the version that peers must support. Disconnects those that do not, and returns them.
+    /// Sets the cluster's version, which peers must support. Disconnects those that do not, and returns them.
     pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) -> Vec<NodeId> {
-        self.versions.cluster = version;
+        self.versions.required = version.max(ClusterVersion::OLDEST_SERVED);
         let mut outdated = Vec::new();
         for (&peer, link) in &mut self.links {
             let Some(connection) = &link.connection else { continue };

@@ -80,22 +80,3 @@ fn replayed_handshake_is_refused() {
         assert_eq!(two.peers(|peers| peers.counters().connected), 1);
     });
 }
-
-#[test]
-fn member_of_release_0_1_0_is_accepted_only_while_no_proof_is_required() {
-    run(async {
-        for is_optional in [true, false] {
-            let two = start_with(2, with_secret(is_optional)).await;
-            two.peers(|peers| peers.set_member_names([(NodeId(1), "n1".to_owned())].into()));
-            two.peers(|peers| peers.set_members([(NodeId(1), "127.0.0.1:1")]));
-            let old = Stream::plain(TcpStream::connect(&two.address).await.unwrap()).unwrap();
-            old.write_all(&Hello::new(&bootstrap_config(), NodeId(1), NodeId(2)).encode()).await.unwrap();
-            let is_noted = || {
-                two.peers(|peers| peers.authentication_notes().len() == 1 && peers.authentication_problems().is_empty())
-            };
-            let is_refused = || two.has_problem("cannot prove the cluster secret");
-            until("the member is named", || if is_optional { is_noted() } else { is_refused() }).await;
-            assert_eq!(two.peers(|peers| peers.is_connected(NodeId(1))), is_optional);
-        }
-    });
-}

@@ -61,7 +61,7 @@ impl SingleKeyCommand {
 fn bind_to_user(exchange: &Exchange, key: &Key, id: OperationId) -> Result<OperationId, ServiceError> {
     let user = &exchange.auth.user().ok_or_else(|| exchange.auth.missing_login())?.name;
     match exchange.is_chain(key.bytes()) {
-        true => client_ids::verify(&exchange.endpoint.tokens, user, &id, |it| exchange.was_member(it)).map(|()| id),
+        true => client_ids::verify(&exchange.endpoint.tokens, user, &id).map(|()| id),
         false => Ok(client_ids::in_namespace(user, &id)),
     }
 }

@@ -13,7 +13,6 @@ use crate::resp::decode::Request;
 use crate::resp::endpoint::Endpoint;
 use crate::resp::pipeline::ReplyShape;
 use crate::resp::step::{Plan, Step, StepReply};
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::input::{self, Command, KeyRequest, Lifetime};
 use quorate_core::types::chain_update::{Condition, Edit};
 use quorate_core::types::operation::{Operation, Ttl};
@@ -72,7 +71,6 @@ impl CombinedWrites {
             && !exchange.endpoint.frontend_limits.is_reached(FrontendLimit::CombinedSteps, self.steps.len())
             && exchange.is_chain(first.key.bytes())
             && exchange.client.transaction.replays_left == 0
-            && exchange.endpoint.cluster.view().state().version() > ClusterVersion::INITIAL
             && exchange.can_work_ahead(charge)
     }
 

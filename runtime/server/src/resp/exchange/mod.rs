@@ -36,7 +36,7 @@ use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_core::io::input;
 use quorate_core::io::input::{Command, KeyRequest};
 use quorate_core::types::config::Config;
-use quorate_core::types::id::{Incarnation, Key, NodeId};
+use quorate_core::types::id::{Key, NodeId};
 use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode};
 use quorate_core::types::time::Now;
 use quorate_core::types::version::CausalContext;
@@ -324,15 +324,6 @@ impl Exchange {
     /// Returns whether a key is in a chain keyspace.
     pub(super) fn is_chain(&self, key: &[u8]) -> bool {
         self.endpoint.cluster.view().keyspace(key).is_some_and(|(_, keyspace)| keyspace.mode == Mode::Chain)
-    }
-
-    /// Returns whether an incarnation may have been a member of this cluster.
-    pub(super) fn was_member(&self, incarnation: Incarnation) -> bool {
-        let (known, view) = (self.endpoint.incarnations.borrow(), self.endpoint.cluster.view());
-        // A node knows none until it is a member, and refuses the request with a better reason.
-        known.is_empty()
-            || known.contains(&incarnation)
-            || view.state().member_rows().any(|row| view.state().was_admitted(row.member.id, incarnation))
     }
 
     fn reset_new_marks(&mut self) {

@@ -1,25 +1,14 @@
 //! Listings of the replicas on this node, which the host reads from its storage.
 
-use super::full::Tally;
 use super::round::{Answer, Entries, Job, Reply, Step};
 use crate::resp::exchange::{Exchange, HostRequest, ListingResult, ScanRequest, UNREADABLE};
 use crate::resp::listing_command::{LocalScope, PageOptions};
 use crate::security::{Right, User};
 use bytes::Bytes;
 
-/// Keys per call of a full pass.
-const PASS_PAGE_KEYS: usize = 10_000;
-
 /// One reply of `SCAN`.
 #[derive(Debug)]
 pub(super) struct LocalPage(ScanRequest);
-
-/// `KEYS` or `DBSIZE`.
-#[derive(Debug)]
-pub(super) struct LocalPass {
-    request: ScanRequest,
-    tally: Tally,
-}
 
 impl LocalPage {
     pub(super) fn new(cursor: u64, PageOptions { pattern, count, .. }: PageOptions, scope: LocalScope) -> Self {
@@ -36,27 +25,6 @@ impl Job for LocalPage {
         // The host has applied the rights that the user had at the start of the call.
         keys.iter().filter(|key| user.has(Right::Read(key))).for_each(|key| entries.push().bulk(key));
         Ok(Step::Done(Reply::Page { cursor: Some(cursor.to_string().into()), entries }))
-    }
-}
-
-impl LocalPass {
-    pub(super) fn new(tally: Tally) -> Self {
-        let pattern = Bytes::from_static(b"*");
-        Self { request: ScanRequest { cursor: 0, count: PASS_PAGE_KEYS, pattern, own: false }, tally }
-    }
-}
-
-impl Job for LocalPass {
-    fn step(&mut self, exchange: &Exchange, user: &User, mut answers: Vec<Answer>) -> Result<Step, String> {
-        if let Some(answer) = answers.pop() {
-            let (cursor, keys) = keys_of(answer)?;
-            keys.iter().try_for_each(|key| self.tally.add(user, key))?;
-            if cursor == 0 {
-                return self.tally.proceed(exchange, Vec::new());
-            }
-            self.request.cursor = cursor;
-        }
-        self.tally.proceed(exchange, vec![HostRequest::Keys(self.request.clone())])
     }
 }
 

@@ -7,12 +7,12 @@
 //! | file    | contents                                                        |
 //! |---------|-----------------------------------------------------------------|
 //! | `round` | the types that jobs share                                       |
-//! | `scope` | which partitions a connection sees, and where they are read     |
+//! | `scope` | which partitions a connection sees                              |
 //! | `page`  | one reply of a quorum scan, in key order                        |
 //! | `range` | one reply of a range within a hash tag                          |
 //! | `full`  | a pass over all partitions, in any order                        |
 //! | `flush` | deletes the keys of such a pass                                 |
-//! | `local` | the replicas on this node, which need no cluster version        |
+//! | `local` | the replicas on this node                                       |
 
 mod flush;
 mod full;
@@ -26,18 +26,18 @@ pub(super) use round::Answer;
 pub(crate) use scope::require_serving;
 
 use super::exchange::{Exchange, HostCall};
-use super::listing_command::{ListingCommand, LocalScope, PageOptions};
+use super::listing_command::ListingCommand;
 use super::reply::Writer;
 use crate::security::User;
 use bytes::Bytes;
 use flush::Flush;
 use full::{FullPass, Tally};
-use local::{LocalPage, LocalPass};
+use local::LocalPage;
 use page::{CursorForm, Page};
 use quorate_core::io::scan::ScanError;
 use range::Range;
 use round::{Job, Reply, Step};
-use scope::{Partitions, Source};
+use scope::Partitions;
 use std::mem;
 
 #[derive(Debug)]
@@ -112,46 +112,27 @@ impl Listing {
 
 fn start(exchange: &Exchange, user: &User, command: ListingCommand) -> Result<Box<dyn Job>, String> {
     let cluster = &exchange.endpoint.cluster;
-    let pass = |tally: Tally| -> Result<Box<dyn Job>, String> {
-        Ok(match Source::of(exchange)? {
-            Source::Quorum(partitions) => Box::new(FullPass::new(partitions, tally)),
-            Source::Local => Box::new(LocalPass::new(tally)),
-        })
-    };
-    let local_page = |cursor, options: PageOptions, scope| Box::new(LocalPage::new(cursor, options, scope));
+    let pass = |tally| Partitions::visible_to(exchange).map(|partitions| Box::new(FullPass::new(partitions, tally)));
     Ok(match command {
-        ListingCommand::Scan { cursor, options, local: Some(scope) } => local_page(cursor, options, scope),
-        ListingCommand::Scan { cursor, options, local: None } => match Source::of(exchange)? {
-            Source::Local => local_page(cursor, options, LocalScope::All),
-            Source::Quorum(partitions) => {
-                let bookmarks = exchange.endpoint.bookmarks.borrow();
-                let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(user, cursor) };
-                Box::new(Page::new(
-                    partitions,
-                    bookmarks.position(user, cursor),
-                    options,
-                    form,
-                    &exchange.endpoint.frontend_limits,
-                ))
-            }
-        },
+        ListingCommand::Scan { cursor, options, local: Some(scope) } => {
+            Box::new(LocalPage::new(cursor, options, scope))
+        }
+        ListingCommand::Scan { cursor, options, local: None } => {
+            let partitions = Partitions::visible_to(exchange)?;
+            let bookmarks = exchange.endpoint.bookmarks.borrow();
+            let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(user, cursor) };
+            let position = bookmarks.position(user, cursor);
+            Box::new(Page::new(partitions, position, options, form, &exchange.endpoint.frontend_limits))
+        }
         ListingCommand::QuorumScan { cursor, options, partition } => {
-            scope::require_quorum_scan(cluster)?;
             let partitions = Partitions::all(cluster)?.only(partition);
             let position = partitions.position_of(&cursor).ok_or(format!("ERR {}", ScanError::InvalidCursor))?;
             Box::new(Page::new(partitions, position, options, CursorForm::Text, &exchange.endpoint.frontend_limits))
         }
-        ListingCommand::Range { options, timeout } => {
-            scope::require_quorum_scan(cluster)?;
-            Box::new(Range::new(exchange, options, timeout)?)
-        }
+        ListingCommand::Range { options, timeout } => Box::new(Range::new(exchange, options, timeout)?),
         ListingCommand::Keys { pattern } => pass(Tally::keys(pattern))?,
         ListingCommand::Count { slot } => pass(Tally::count(slot))?,
-        ListingCommand::Flush => {
-            // A local replica may lack the latest writes, which would then survive.
-            scope::require_quorum_scan(cluster)?;
-            Box::new(Flush::new(Partitions::visible_to(exchange)?))
-        }
+        ListingCommand::Flush => Box::new(Flush::new(Partitions::visible_to(exchange)?)),
     })
 }
 

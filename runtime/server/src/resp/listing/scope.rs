@@ -1,4 +1,4 @@
-//! Decides which partitions a connection's listings cover, and whether a quorum or the local replicas are read.
+//! Decides which partitions a connection's listings cover.
 //!
 //! A plain client asks one node and must get every key. A cluster client asks every master and must get each key once,
 //! so it gets the partitions of which this node is master. Only the port tells them apart: any client may look at the
@@ -8,20 +8,12 @@ use crate::resp::bookmarks::Position;
 use crate::resp::exchange::Exchange;
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
-use quorate_core::cluster::ClusterVersion;
 use quorate_core::cluster::placement::partition_of_slot;
 use quorate_core::io::effect::{ClientResponse, Outcome};
-use quorate_core::io::scan::{ScanCursor, ScanError};
+use quorate_core::io::scan::ScanCursor;
 use quorate_core::types::id::{GroupId, Key, PartitionId};
 use quorate_core::types::keyspace::Consistency;
 use quorate_core::types::version::Version;
-
-#[derive(Debug)]
-pub(super) enum Source {
-    Quorum(Partitions),
-    /// This node's replicas, which are the only ones.
-    Local,
-}
 
 /// A set of partitions, the same in every placement group. Their indices count through the groups in order.
 #[derive(Debug)]
@@ -29,29 +21,6 @@ pub(super) struct Partitions {
     groups: u32,
     /// Indexed by partition number.
     is_included: Vec<bool>,
-}
-
-impl Source {
-    pub(super) fn of(exchange: &Exchange) -> Result<Self, String> {
-        let cluster = &exchange.endpoint.cluster;
-        match require_quorum_scan(cluster) {
-            Ok(()) => Partitions::visible_to(exchange).map(Self::Quorum),
-            // One of several replicas may lack an acknowledged write.
-            Err(error) if cluster.view().state().members().count() > 1 => {
-                Err(format!("{error}; SCAN with LOCAL lists the replicas of this node"))
-            }
-            Err(_) => Ok(Self::Local),
-        }
-    }
-}
-
-pub(super) fn require_quorum_scan(cluster: &Cluster) -> Result<(), String> {
-    if cluster.view().state().version() > ClusterVersion::INITIAL {
-        return Ok(());
-    }
-    // A node that is not serving may not know the cluster's version.
-    require_serving(cluster)?;
-    Err(format!("ERR {}", ScanError::NeedsUpgrade))
 }
 
 /// Fails with the error that a read would get from a node that is not serving.

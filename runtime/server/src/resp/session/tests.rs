@@ -237,17 +237,6 @@ fn basic_key_commands_reply_like_redis() {
 }
 
 #[test]
-fn listing_without_a_quorum_scan_is_refused_if_there_are_other_replicas() {
-    let mut test = TestSession::new();
-    test.session.exchange.endpoint.cluster.set_standing(quorate_core::IdentityStatus::Member);
-    for line in ["scan 0", "keys *", "dbsize"] {
-        test.feed(format!("{line}\r\n").as_bytes());
-        let reply = test.written();
-        assert!(reply.starts_with("-ERR a cluster-wide scan needs cluster version 2"), "{line}: {reply}");
-    }
-}
-
-#[test]
 fn rejected_command_names_an_alternative() {
     let mut test = TestSession::new();
     for (line, expected) in [

@@ -1,20 +1,6 @@
 //! Tests of which pipelined writes share a call. `tests/acceptance/protocols/strings.rs` checks their results on a cluster.
 
 use super::{NodeCommand, Outcome, TestSession};
-use quorate_core::cluster::{Amendment, Change, ClusterRow, ClusterVersion};
-use quorate_core::types::id::{EntryId, Term};
-
-fn session(version: u32) -> TestSession {
-    let test = TestSession::new();
-    let cluster = &test.session.exchange.endpoint.cluster;
-    let mut state = cluster.view().state().clone();
-    let change = Change::amend(Amendment::Finalize { version: ClusterVersion(version) }, state.epoch());
-    let (rows, _) = state.rows_for(EntryId { term: Term(1), epoch: state.epoch().next() }, state.epoch(), &change);
-    rows.into_iter().for_each(|row: ClusterRow| state.merge_row(row));
-    assert_eq!(state.version(), ClusterVersion(version));
-    cluster.set_state(state);
-    test
-}
 
 /// Sends a pipeline, and returns the number of commands in each call that starts at once.
 fn send(test: &mut TestSession, pipeline: &str) -> Vec<usize> {
@@ -51,15 +37,14 @@ fn only_writes_that_fail_alike_share_a_call() {
         (&large, &[1]),
         ("set lww 1; set lww 2", &[1]),
     ] {
-        assert_eq!(send(&mut session(2), pipeline), expected, "{pipeline}");
+        assert_eq!(send(&mut TestSession::new(), pipeline), expected, "{pipeline}");
     }
-    assert_eq!(send(&mut TestSession::new(), "incr K; incr K"), [1], "cluster version 1 has no transactions");
 }
 
 #[test]
 fn each_combined_write_gets_the_outcome() {
     for (outcome, reply) in [(Outcome::Stored, "+OK"), (Outcome::Unknown, "-QUORUM")] {
-        let mut test = session(2);
+        let mut test = TestSession::new();
         assert_eq!(send(&mut test, "set K 1; set K 2; set K 3; ping"), [3]);
         let call = test.in_flight.remove(0);
         test.finish(call.sequence, outcome);
