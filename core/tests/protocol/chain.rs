@@ -467,12 +467,16 @@ fn single_chain_write_may_take_the_whole_write_limit() {
 
 #[test]
 fn many_lost_updates_are_resent_together() {
-    let mut cluster = TestCluster::with_raft(3);
-    cluster.run_for(Duration::from_secs(1));
-    let head = cluster.replicas("cas/k")[0];
-    let calls: Vec<u64> = (0..20).map(|_| cluster.submit(head, put("cas/k", "v"))).collect();
-    cluster.drop_in_flight();
+    for sender in 0..2 {
+        let mut cluster = TestCluster::with_leader(3);
+        let chain = serving(&cluster, 1);
+        cluster.block(chain[sender], chain[sender + 1]);
+        let calls: Vec<u64> = (0..20).map(|_| cluster.submit(chain[0], put(KEY, "v"))).collect();
+        cluster.deliver();
+        cluster.heal();
 
-    cluster.run_for(Duration::from_millis(500));
-    assert!(calls.iter().all(|call| cluster.responses.get(call).is_some_and(|it| it.outcome == Outcome::Stored)));
+        cluster.run_for(Duration::from_millis(500));
+        let is_stored = |call| cluster.responses.get(call).is_some_and(|it| it.outcome == Outcome::Stored);
+        assert!(calls.iter().all(is_stored), "lost after member {sender}");
+    }
 }

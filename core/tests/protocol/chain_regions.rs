@@ -102,6 +102,21 @@ fn slow_links_cause_no_exclusion_and_no_resend() {
 }
 
 #[test]
+fn successor_is_not_probed_while_commits_arrive_across_slow_links() {
+    let mut cluster = running("abc", 3, short_timeouts());
+    set_round_trip(&mut cluster, 260);
+    let head = serving(&cluster, 1)[0];
+    cluster.delivered.clear();
+    // Each write begins just before the previous one commits.
+    for _ in 0..8 {
+        cluster.submit(head, put(KEY, "v"));
+        cluster.run_for(Duration::from_millis(250));
+    }
+    cluster.run_for(SECOND);
+    assert_eq!((delivered(&cluster, ChainKind::Confirm), delivered(&cluster, ChainKind::Append)), (0, 16));
+}
+
+#[test]
 fn large_update_in_transit_is_not_resent() {
     let mut cluster = running("abc", 3, short_timeouts());
     let chain = serving(&cluster, 1);

@@ -370,3 +370,31 @@ fn quorum_write_that_reuses_an_id_does_not_get_the_other_version() {
         assert!(matches!(reuse.outcome, Outcome::Refused(_)) && reuse.version.is_absent(), "{reuse:?}");
     }
 }
+
+#[test]
+fn client_rows_of_updates_that_commit_together_are_split_over_records() {
+    const RECORD_BYTES_MAX: usize = 4_096;
+    let mut cluster = TestCluster::with(3, Config { record_bytes_max: RECORD_BYTES_MAX as u32, ..Config::default() });
+    cluster.run_for(Duration::from_secs(1));
+    let head = cluster.replicas(KEY)[0];
+    cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Committed { .. })));
+    for client in 0..200 {
+        cluster.execute(head, add(client, 1));
+    }
+    cluster.hosts.get_mut(&head).unwrap().is_storage_stalled = true;
+    cluster.hold(|_, _| false);
+
+    let put_bytes = |step: &Step| if let Step::Put { row, value } = step { row.key.len() + value.len() } else { 0 };
+    let mut records = Vec::new();
+    for _ in 0..200 {
+        cluster.run_for(Duration::from_millis(10));
+        while let Some((_, op)) = cluster.hosts[&head].pending_storage.front() {
+            if let StoreOp::Apply { steps } = op {
+                records.push(steps.iter().map(put_bytes).sum::<usize>());
+            }
+            cluster.complete_next_storage_op(head);
+        }
+    }
+    assert!(records.iter().sum::<usize>() > 2 * RECORD_BYTES_MAX, "{records:?}");
+    assert!(records.iter().all(|bytes| *bytes <= RECORD_BYTES_MAX), "{records:?}");
+}

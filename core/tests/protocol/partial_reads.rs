@@ -128,3 +128,32 @@ fn stale_replica_among_those_asked_is_repaired_at_once() {
     assert_eq!(value(&cluster.get(1, "plain")), "new");
     assert_eq!(cluster.stored_record(asked, "plain"), cluster.stored_record(1, "plain"));
 }
+
+#[test]
+fn replica_that_replies_after_the_quorums_of_a_move_is_repaired() {
+    let mut late_replies = 0;
+    for (coordinator, late, leaving) in (1..=4).flat_map(|a| (1..=4).flat_map(move |b| (0..3).map(move |c| (a, b, c))))
+    {
+        let mut cluster = with_partial_reads(4);
+        let mut replicas = cluster.replicas("plain");
+        replicas[leaving] = (1..=4).find(|id| !replicas.contains(id)).unwrap();
+        let place = cluster.hosts[&1].node.cluster().unwrap().locate(&key("plain")).unwrap();
+        let step = Step::WriteBoth { replicas: replicas.into_iter().map(NodeId).collect() };
+        let change = PartitionChange { group: place.group, partition: place.partition, step };
+        cluster.commit(&cluster.ids(), 2, &Change::Partitions(vec![change]));
+        let writer = late % 4 + 1;
+        cluster.block_incoming(late);
+        cluster.put(writer, "plain", "new");
+        cluster.heal();
+
+        cluster.hold(move |to, body| to == late && body.kind().name() == "Query");
+        let is_answered = cluster.execute(coordinator, get("plain")).is_some();
+        if is_answered && !cluster.hold(|_, _| false).is_empty() {
+            late_replies += 1;
+            cluster.deliver();
+            let case = format!("n{late} replies to n{coordinator} while replica {leaving} leaves");
+            assert_eq!(cluster.stored_record(late, "plain"), cluster.stored_record(writer, "plain"), "{case}");
+        }
+    }
+    assert!(late_replies > 0);
+}
