@@ -76,6 +76,7 @@ use replica_requests::ReplicaRequestTracker;
 use service_calls::ServiceCalls;
 use stalls::StallMonitor;
 use upgrade::Upgrade;
+pub(crate) use upgrade::log_raised_disk_version;
 
 /// A snapshot of a node's statistics.
 #[derive(Clone, Debug)]

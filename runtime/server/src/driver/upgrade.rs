@@ -24,6 +24,11 @@ pub(super) struct Upgrade {
     considered_at: Option<Epoch>,
 }
 
+/// Tells the operator that the node can no longer be rolled back.
+pub(crate) fn log_raised_disk_version(version: ClusterVersion) {
+    info!(ev = "disk.upgrade", "raised the disk version to {version}; older releases cannot use this node's data");
+}
+
 impl Driver {
     /// Takes the steps that have become due. Called in every iteration, so that a new cluster has its final epoch as
     /// early as possible.
@@ -79,7 +84,7 @@ impl Driver {
             return;
         }
         self.upgrade.problem = None;
-        info!(ev = "disk.upgrade", "raised the disk version to {wanted}; older releases cannot use this node's data");
+        log_raised_disk_version(wanted);
         self.feed(Input::DiskVersionRaised(wanted));
         self.publish_versions();
     }

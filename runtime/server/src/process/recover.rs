@@ -18,10 +18,11 @@ use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
 use quorate_storage::{DiskOptions, Engine, MemoryStore, StartError, Wake, marker};
 use tokio::sync::Notify;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::{ServeError, auto_bootstrap, quarantine};
 use crate::config::{EngineSettings, Settings};
+use crate::driver::log_raised_disk_version;
 
 /// A node and its storage, recovered from the data directory.
 pub(super) struct Recovered {
@@ -154,10 +155,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let is_old = facts.identity.is_some() && marker::disk_version(settings.data_dir())? < ClusterVersion::OLDEST_SERVED;
     let disk_version = marker::raise(settings.data_dir(), node.disk_version())?;
     if is_old {
-        info!(
-            ev = "disk.upgrade",
-            "raised the disk version to {disk_version}; older releases cannot use this node's data"
-        );
+        log_raised_disk_version(disk_version);
     }
     let node = node.with_disk_version(disk_version);
     // If bootstrap has just restarted, the configuration's values apply instead of the stored ones.
