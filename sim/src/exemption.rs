@@ -111,7 +111,7 @@ exemptions! {
     UnfinishedJoin "unfinished-join" Stated counted,
     /// Bit rot in the last batch of a WAL, or in its commit marker, looks like a torn write.
     TailRot "tail-rot" Stated counted,
-    /// A bootstrap needs every member, so no disk is lost before it ends.
+    /// A bootstrap needs every member, so no disk is lost before it ends. If a partition begins before that, or before the first leader has finalized the cluster version, neither side need serve.
     Bootstrap "bootstrap" Stated counted,
     /// A fallback replica refuses writes once its hint quota is used up, and a write whose hints exceed one WAL record.
     HintQuota "hint-quota" Stated counted,

@@ -213,6 +213,7 @@ impl Oracles {
 
             let result = AvailabilityOracle::check_response(node, &response.outcome)
                 .excused_by(Exemption::SessionBehind, response.outcome == Outcome::Unavailable(Unavailable::Behind))
+                .excused_by(Exemption::Bootstrap, self.available.precedes_service())
                 .excused_by(Exemption::HintQuota, self.available.is_over_hint_quota(op))
                 .excused_by(Exemption::EvictedRetry, is_unknown && self.available.may_be_evicted(op))
                 .excused_by(Exemption::SlowHardware, is_timeout && is_too_slow);

@@ -34,6 +34,8 @@ const QUOTA_EXCEEDED: CoveragePoint = CoveragePoint::named("hints: a fallback wr
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AvailabilityOracle {
     split: Option<NetworkSplit>,
+    /// Whether the partition began before the cluster could serve.
+    precedes_service: bool,
     layout: Layout,
     /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
     dedup_may_evict: bool,
@@ -148,7 +150,11 @@ impl AvailabilityOracle {
     /// Records that a node has not finished the bootstrap, or the first finalization, at time `at`. The one needs every
     /// member and the other a leader, so a partition can stop either.
     pub(crate) fn on_bootstrapping(&mut self, at: u64) {
-        self.split.take_if(|split| at + DETECTION_DELAY >= split.from);
+        self.precedes_service |= self.split.as_ref().is_some_and(|split| at + DETECTION_DELAY >= split.from);
+    }
+
+    pub(crate) fn precedes_service(&self) -> bool {
+        self.precedes_service
     }
 
     /// Records the arrival of a forwarded write. `counter` is its request number at the forwarding node.
@@ -253,6 +259,16 @@ mod tests {
         assert!(!available.is_too_slow(&register, two, true, 99), "the request was given up early");
         assert!(!available.is_too_slow(&register, two, false, 100), "two round trips fit");
         assert!(!available.is_too_slow(&register, Need::Regional(Regional::LocalQuorum), true, 100));
+    }
+
+    #[test]
+    fn bootstrap_excuses_only_a_partition_that_began_before_its_end() {
+        let mut available = oracle_with_split();
+        available.split.as_mut().unwrap().from = 500 + DETECTION_DELAY;
+        available.on_bootstrapping(499);
+        assert!(!available.precedes_service());
+        available.on_bootstrapping(500);
+        assert!(available.precedes_service());
     }
 
     #[test]
