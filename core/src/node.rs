@@ -215,9 +215,7 @@ impl Node {
         if shared.config.repair_interval > Duration::ZERO {
             shared.timers.set(RepairTimer::Round, Instant::ZERO);
         }
-        if shared.config.probe_interval > Duration::ZERO {
-            shared.timers.set(MembershipTimer::Probe, Instant::ZERO);
-        }
+        shared.timers.set(MembershipTimer::Probe, Instant::ZERO);
         if shared.config.election_timeout > Duration::ZERO {
             shared.timers.set(ConfigLogTimer::Election, Instant::ZERO);
         }

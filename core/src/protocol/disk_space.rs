@@ -33,7 +33,7 @@ pub(crate) fn on_local_state(cx: &mut Context<'_>, is_full: bool, is_serving: bo
 
 /// Repeats this node's report if that is due, and drops those that have expired.
 pub(crate) fn refresh(cx: &mut Context<'_>, is_serving: bool) {
-    let (now, me, interval) = (cx.instant(), cx.shared.me, cx.shared.config.probe_interval);
+    let (now, me, interval) = (cx.instant(), cx.shared.me, cx.shared.config.probe_timer_interval());
     cx.shared
         .full_disks
         .reported_at

@@ -164,6 +164,15 @@ impl Config {
     /// Hard limit on any request timeout: 60 s.
     pub const REQUEST_TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
 
+    /// Returns the interval of the probe timer. It also repeats and expires the reports of full disks, and saves the
+    /// peers' log positions, so it runs even if probes are disabled.
+    pub(crate) fn probe_timer_interval(&self) -> Duration {
+        match self.probe_interval {
+            Duration::ZERO => Duration::from_micros(self.request_timeout.as_micros().div_ceil(2)),
+            interval => interval,
+        }
+    }
+
     /// How long after a node stops a read lease that depends on it may still be valid. Zero if leases are off.
     pub fn lease_horizon(&self) -> Duration {
         match self.lease {

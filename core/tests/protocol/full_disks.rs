@@ -8,7 +8,7 @@ use quorate_core::Input;
 use quorate_core::cluster::Amendment;
 use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_core::io::input::KeyRequest;
-use quorate_core::types::config::{BootstrapConfig, Member, server_defaults};
+use quorate_core::types::config::{BootstrapConfig, Config, Member, server_defaults};
 use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::Duration;
@@ -133,6 +133,21 @@ fn report_expires_when_its_sender_stops() {
     assert_eq!(cluster.hosts[&1].node.full_disks(), [NodeId(3)]);
     cluster.crash(3);
     cluster.run_for(Duration::from_secs(6));
+    assert_eq!(cluster.hosts[&1].node.full_disks(), []);
+}
+
+#[test]
+fn report_is_repeated_and_expires_without_probes() {
+    let mut cluster = TestCluster::with(3, Config { probe_interval: Duration::ZERO, ..server_defaults(false) });
+    set_full(&mut cluster, &[3], true);
+    cluster.run_for(Duration::from_secs(10));
+    assert_eq!(cluster.hosts[&1].node.full_disks(), [NodeId(3)]);
+
+    // The report that there is space again is lost.
+    cluster.block(3, 1);
+    set_full(&mut cluster, &[3], false);
+    cluster.heal();
+    cluster.run_for(Duration::from_secs(5));
     assert_eq!(cluster.hosts[&1].node.full_disks(), []);
 }
 

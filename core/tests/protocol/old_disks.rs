@@ -7,6 +7,7 @@ use super::harness::{TestCluster, get, put, value};
 use quorate_core::io::effect::{FenceReason, Outcome};
 use quorate_core::io::message::IdentityRefusal;
 use quorate_core::storage::store::MapTree;
+use quorate_core::types::config::Config;
 use quorate_core::types::time::Duration;
 use quorate_core::{IdentityStatus, Input};
 
@@ -15,8 +16,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Returns a cluster, a member at `position` in the key's chain, and a copy of its disk that lacks the key's last write.
 ///
 /// The members have just saved each other's positions, and will not do so again for a few seconds.
-fn with_old_copy(position: usize) -> (TestCluster, u32, MapTree) {
-    let mut cluster = running("aaa", 3, short_timeouts());
+fn with_old_copy(position: usize, config: Config) -> (TestCluster, u32, MapTree) {
+    let mut cluster = running("aaa", 3, config);
     assert_eq!(complete(&mut cluster, 1, put(KEY, "old")), Outcome::Stored);
     cluster.run_for(SECOND + SECOND);
 
@@ -56,16 +57,18 @@ fn assert_refused(cluster: &TestCluster, id: u32) {
 
 #[test]
 fn peers_that_had_time_to_save_a_later_position_refuse_the_old_disk() {
-    let (mut cluster, old, copy) = with_old_copy(0);
-    cluster.run_for(Duration::from_secs(10));
-    restart_all(&mut cluster, old, copy);
-    assert!(read_only_new_values(&mut cluster) > 0);
-    assert_refused(&cluster, old);
+    for probe_interval in [SECOND, Duration::ZERO] {
+        let (mut cluster, old, copy) = with_old_copy(0, Config { probe_interval, ..short_timeouts() });
+        cluster.run_for(Duration::from_secs(10));
+        restart_all(&mut cluster, old, copy);
+        assert!(read_only_new_values(&mut cluster) > 0);
+        assert_refused(&cluster, old);
+    }
 }
 
 #[test]
 fn peers_save_the_positions_at_an_orderly_stop() {
-    let (mut cluster, old, copy) = with_old_copy(2);
+    let (mut cluster, old, copy) = with_old_copy(2, short_timeouts());
     cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::Stopping));
     cluster.deliver();
     assert!(cluster.hosts.values().all(|host| !host.node.is_saving_positions()));
@@ -77,7 +80,7 @@ fn peers_save_the_positions_at_an_orderly_stop() {
 #[test]
 fn member_that_lacks_a_committed_update_is_fenced_for_good() {
     for position in 0..3 {
-        let (mut cluster, old, copy) = with_old_copy(position);
+        let (mut cluster, old, copy) = with_old_copy(position, short_timeouts());
         // The members write their checkpoints.
         cluster.run_for(Duration::from_millis(500));
         restart_all(&mut cluster, old, copy);
@@ -94,7 +97,7 @@ fn member_that_lacks_a_committed_update_is_fenced_for_good() {
 #[test]
 fn acknowledged_update_survives_although_no_disk_shows_its_commit() {
     for position in 0..3 {
-        let (mut cluster, old, copy) = with_old_copy(position);
+        let (mut cluster, old, copy) = with_old_copy(position, short_timeouts());
         restart_all(&mut cluster, old, copy);
         assert!(read_only_new_values(&mut cluster) > 0);
         assert_eq!(complete(&mut cluster, old, put(KEY, "newer")), Outcome::Stored);

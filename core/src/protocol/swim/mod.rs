@@ -113,8 +113,8 @@ impl Membership {
     /// Handles a timer. A node that is not serving yet (`is_serving` is false) sends no probes.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: MembershipTimer, is_serving: bool) {
         match timer {
-            MembershipTimer::Probe if !is_serving => {
-                let later = cx.instant() + cx.shared.config.probe_interval;
+            MembershipTimer::Probe if !is_serving || cx.shared.config.probe_interval == Duration::ZERO => {
+                let later = cx.instant() + cx.shared.config.probe_timer_interval();
                 cx.shared.timers.set(MembershipTimer::Probe, later);
             }
             MembershipTimer::Probe => self.advance_probe(cx),
@@ -386,11 +386,7 @@ impl Membership {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        let is_enabled = shared.config.probe_interval > Duration::ZERO;
-        assert!(
-            !is_enabled || shared.timers.is_set(MembershipTimer::Probe),
-            "the probe timer must be set while failure detection is enabled"
-        );
+        assert!(shared.timers.is_set(MembershipTimer::Probe), "the probe timer must always be set");
         let has_suspicion_timer = || shared.timers.is_set(MembershipTimer::Suspects);
         assert!(
             self.rumours.suspects.is_empty() || has_suspicion_timer(),
