@@ -1,8 +1,8 @@
 //! State fingerprints: a hash of a serializable value that ignores times, random state and sequence numbers.
 //!
 //! In the model checker the schedule decides everything that time would otherwise decide, so two states that differ
-//! only in those parts have the same futures. Instants, storage tokens and the fields named in [`IGNORED_FIELDS`] are
-//! skipped; everything else is hashed.
+//! only in those parts have the same futures. Instants, durations, storage tokens and the fields named in
+//! [`IGNORED_FIELDS`] are skipped; everything else is hashed.
 
 use serde::ser::{
     Error, Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
@@ -26,7 +26,7 @@ const IGNORED_FIELDS: &[&str] = &[
     "clock_skew",
     "write_times",
 ];
-const IGNORED_TYPES: &[&str] = &["Instant", "StoreToken"];
+const IGNORED_TYPES: &[&str] = &["Duration", "Instant", "StoreToken"];
 
 /// Returns the fingerprint of `value`.
 pub(super) fn fingerprint(value: &impl Serialize) -> u64 {

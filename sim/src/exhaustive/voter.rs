@@ -198,6 +198,8 @@ impl Voter {
             let by = node.leader().0;
             for effect in effects.drain() {
                 match effect {
+                    // Reports of write times are lost: voters would compare durations that fingerprints ignore.
+                    Effect::Send { message: Message { body: Body::Disk(_), .. }, .. } => {}
                     Effect::Send { to, message } => outputs.push(VoterOutput::Message { from: self.id, to, message }),
                     Effect::Store { token, op } if matches!(token.owner, Owner::ConfigLog | Owner::Configuration) => {
                         outputs.extend(applied_entry(&op).map(|change| VoterOutput::Committed { change, by }));
