@@ -179,7 +179,7 @@ fn url_fragment_defines_the_view_and_keys_update_it() {
     let folder = TempDir::new().unwrap();
     assert_eq!(binary::run(folder.path(), &["trace", "html", PASSING_TRACE, "-o", "sound.html"]).0, 0);
     let page = folder.path().join("sound.html");
-    let dom = render_dom(&browser, &page, "step=207&filter=store&node=n3&axis=time");
+    let dom = render_dom(&browser, &page, "step=210&filter=store&node=n3&axis=time");
     assert!(
         element(&dom, "event", "section").contains("op 40 arrives at n3"),
         "the event in the URL fragment must be selected"
@@ -191,19 +191,19 @@ fn url_fragment_defines_the_view_and_keys_update_it() {
     assert!(element(&dom, "event", "section").contains("in_flight"), "the state change of n3 must be shown");
     assert!(rows(&dom, "state").len() > 20, "the full state of n3 must be shown");
     // n2 syncs the write that n3 sent it for op 40.
-    let dom = render_dom(&browser, &page, "step=211&show=past");
+    let dom = render_dom(&browser, &page, "step=214&show=past");
     assert!(
         element(&dom, "events", "table").contains("op 40 arrives at n3"),
         "the causal past of n2's sync must include the operation"
     );
     let steps = "['ArrowRight', 'ArrowRight', 'ArrowLeft', 'a', 'p', '+']";
     let print_fragment = "document.body.append(document.createTextNode('now ' + location.hash + ' end'));";
-    let dom = render_dom(&browser, &with_script(&page, &(key_press_script(steps) + print_fragment)), "step=207");
+    let dom = render_dom(&browser, &with_script(&page, &(key_press_script(steps) + print_fragment)), "step=210");
     let now = dom.split("now #").nth(1).unwrap().split(" end").next().unwrap();
-    for part in ["step=208", "axis=time", "show=past", "from="] {
+    for part in ["step=211", "axis=time", "show=past", "from="] {
         assert!(now.contains(part), "{part}: {now}");
     }
-    assert!(element(&dom, "status", "p").contains("Event 208 of"), "{}", element(&dom, "status", "p"));
+    assert!(element(&dom, "status", "p").contains("Event 211 of"), "{}", element(&dom, "status", "p"));
 }
 
 #[test]

@@ -386,7 +386,11 @@ impl Membership {
     }
 
     pub(crate) fn invariants(&self, shared: &NodeState) {
-        assert!(shared.timers.is_set(MembershipTimer::Probe), "the probe timer must always be set");
+        let is_enabled = shared.config.probe_interval > Duration::ZERO;
+        assert!(
+            !is_enabled || shared.timers.is_set(MembershipTimer::Probe),
+            "the probe timer must be set while failure detection is enabled"
+        );
         let has_suspicion_timer = || shared.timers.is_set(MembershipTimer::Suspects);
         assert!(
             self.rumours.suspects.is_empty() || has_suspicion_timer(),
