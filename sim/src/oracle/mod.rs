@@ -546,6 +546,11 @@ impl Oracles {
         self.answers.op_of_call(call).map(|op| self.number_of(op))
     }
 
+    /// Returns whether the operation of `call` has been sent more than once.
+    pub(crate) fn is_retried(&self, call: usize) -> bool {
+        self.answers.op_of_call(call).is_some_and(|op| self.ops[op as usize].attempts > 1)
+    }
+
     /// Returns the plan's number for operation `op`.
     pub(crate) fn number_of(&self, op: u32) -> u32 {
         self.ops[op as usize].number

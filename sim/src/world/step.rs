@@ -294,7 +294,12 @@ fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call:
         cx.observe(Observation::Service { at: cx.now, event });
     }
     cx.observe(Observation::Chain(ChainEvent::Answered { node, call: number, response: &response }));
-    let is_refused = matches!(response.outcome, Outcome::Unavailable(Unavailable::Starting | Unavailable::Blank));
+    let is_refused = match response.outcome {
+        Outcome::Unavailable(Unavailable::Starting | Unavailable::Blank) => true,
+        // A refused retry is indeterminate, because the earlier attempt may have taken effect.
+        Outcome::Unknown => cx.oracles.is_retried(number),
+        _ => false,
+    };
     if let Some(cluster) = cluster.filter(|cluster| cluster.version() < ClusterVersion(3) && !is_refused) {
         let reason =
             format!("{} answered {:?} at cluster version {}", node_id_at(node), response.outcome, cluster.version());
