@@ -224,6 +224,24 @@ fn chain_survives_any_cut_link() {
 }
 
 #[test]
+fn tail_acts_on_a_cut_link_whose_other_end_cannot_reach_the_leader() {
+    let mut cluster = running("aaa", 3, short_timeouts());
+    let leader = cluster.hosts[&1].node.leader().1.unwrap().0;
+    while serving(&cluster, leader).last() != Some(&leader) {
+        exclude(&mut cluster, leader);
+        cluster.run_for(Duration::from_secs(5));
+    }
+    let [head, middle, tail] = serving(&cluster, leader)[..] else { panic!("all three members are serving") };
+    cluster.partition(&[middle], &[tail]);
+    cluster.lose_connection(middle, tail);
+    cluster.lose_connection(tail, middle);
+
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(serving(&cluster, leader), [head, tail]);
+    assert_eq!(complete(&mut cluster, head, put(KEY, "v")), Outcome::Stored);
+}
+
+#[test]
 fn node_cut_off_from_a_sole_member_uses_a_relay() {
     let mut cluster = running("abc", 1, short_timeouts());
     let head = serving(&cluster, 1)[0];
