@@ -36,24 +36,17 @@ use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::context::NodeState;
-use crate::state::faulty_disks::FaultyDisks;
-use crate::state::full_disks::FullDisks;
+use crate::state::health::{Health, Observations};
 use crate::state::history::Recoveries;
 use crate::state::lease_guard::LeaseGuard;
-use crate::state::link_queues::LinkQueues;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
-use crate::state::one_way_peers::OneWayPeers;
-use crate::state::outages::Outages;
-use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
 use crate::state::restart::{Restart, Service};
-use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::state::window::StreamWindows;
-use crate::state::write_times::WriteTimes;
 use crate::types::chain_position::ChainPosition;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{
@@ -174,7 +167,7 @@ impl Node {
             timestamps: TimestampAllocator::recover(durable.leases),
             clock_skew: ClockSkew::default(),
             reported_trust: None,
-            reachability: Reachability::default(),
+            health: Health::new(record.me, Observations::default()),
             lease: ReadLease::default(),
             timers: Timers::default(),
             rng: rng_stream(seed, incarnation.0, boot.0),
@@ -191,22 +184,12 @@ impl Node {
             lease_renewals: LeaseRenewals::default(),
             rebuilds: Rebuilds::default(),
             recoveries,
-            round_trips: RoundTrips::default(),
             restart: Restart::recover(durable),
             stream_windows: StreamWindows::new(),
-            full_disks: FullDisks::default(),
-            outages: Outages::default(),
-            write_times: WriteTimes::default(),
-            faulty_disks: FaultyDisks::default(),
-            one_way_peers: OneWayPeers::default(),
-            link_queues: LinkQueues::default(),
             unstored_chains: BTreeMap::new(),
             straggler_deadlines: BTreeMap::new(),
             damaged_values: Default::default(),
             last_request_at: None,
-            broken_disks: Outages::default(),
-            is_disk_avoided: false,
-            heartbeat_answers: BTreeMap::new(),
             value_waits: Default::default(),
             needs_served_version: true,
         };
@@ -368,7 +351,7 @@ impl Node {
     /// Returns the members that are known to have a full disk, including this node.
     pub fn full_disks(&self) -> Vec<NodeId> {
         match &self.role {
-            Role::Initialized(node) => node.shared.full_disks.members().collect(),
+            Role::Initialized(node) => node.shared.health.full_disks().collect(),
             Role::Fenced { .. } => Vec::new(),
         }
     }
@@ -381,11 +364,11 @@ impl Node {
         let slow_links: Vec<NodeId> = members.filter(|member| shared.is_link_slow(*member)).collect();
         WriteLimits {
             full_disks: self.full_disks(),
-            faulty_disks: shared.faulty_disks.members().collect(),
-            broken_disks: shared.broken_disks.members().collect(),
+            faulty_disks: shared.health.faulty_disks().collect(),
+            broken_disks: shared.health.broken_disks().collect(),
             useless_links: slow_links.iter().copied().filter(|peer| shared.is_link_too_slow(*peer)).collect(),
             slow_links,
-            is_disk_avoided: shared.is_disk_avoided,
+            is_disk_avoided: shared.health.is_disk_avoided(),
             chain_members_min: crate::cluster::chain_members_min(&shared.cluster, shared.config.chain_members_min),
         }
     }
@@ -393,7 +376,7 @@ impl Node {
     /// Returns whether [`Self::write_limits`] lists a faulty or broken disk.
     #[inline]
     pub fn knows_faulty_disks(&self) -> bool {
-        matches!(&self.role, Role::Initialized(node) if !node.shared.faulty_disks.is_empty() || node.shared.broken_disks.members().next().is_some())
+        matches!(&self.role, Role::Initialized(node) if node.shared.health.faulty_disks().chain(node.shared.health.broken_disks()).next().is_some())
     }
 
     /// Returns the storage reads whose request has timed out. The host may fail them instead of executing them.

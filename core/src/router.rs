@@ -140,20 +140,17 @@ impl Protocols {
             // Reachability only affects which peers are contacted. Quorums are decided by responses and deadlines
             // alone.
             Input::PeerLost { peer } => {
-                cx.shared.reachability.mark_unreachable(peer);
-                cx.shared.one_way_peers.disconnected.insert(peer);
+                cx.shared.health.on_peer_lost(peer);
                 self.coordinator.on_peer_lost(cx, peer);
                 self.chain.on_peer_lost(cx);
             }
             Input::PeerBack { peer } => {
-                cx.shared.reachability.mark_reachable(peer);
-                cx.shared.one_way_peers.disconnected.remove(&peer);
+                cx.shared.health.on_peer_back(peer);
                 self.identity.on_peer_back(cx, peer);
                 self.join_contacts.on_connected(&cx.shared.cluster, peer, self.identity.is_joining());
             }
             Input::PeerWallClock { peer, within, wall: wall_clock } => {
-                cx.shared.round_trips.on_sample(peer, within.min(cx.shared.config.request_timeout));
-                cx.shared.heartbeat_answers.insert(peer, cx.now.monotonic);
+                cx.shared.health.on_round_trip(peer, within.min(cx.shared.config.request_timeout), cx.now.monotonic);
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
                     self.coordinator.retry_waiting_writes(cx, true);
                 }
@@ -185,7 +182,7 @@ impl Protocols {
         } else {
             // A node that asks to join is not the member whose id it has.
             if !matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. })) {
-                cx.shared.reachability.on_message(from, cx.now.monotonic);
+                cx.shared.health.on_message(from, cx.now.monotonic);
             }
             if self.identity.admits(cx, from, &message) {
                 if message.epoch > cx.shared.cluster.epoch() {
@@ -217,7 +214,7 @@ impl Protocols {
             cx.set_durable_position(synced);
         }
         cx.shared.merkle.on_completed(token, &outcome);
-        cx.shared.write_times.on_completed(token, &outcome, cx.now.monotonic);
+        cx.shared.health.on_store_completed(token, &outcome, cx.now.monotonic);
         self.on_stored(cx, token, outcome);
         self.end_input(cx, matches!(token.owner, Owner::Identity | Owner::Configuration));
     }
@@ -400,7 +397,7 @@ impl Protocols {
             Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
             Body::Stream(message) => self.streams.on_message(cx, from, message),
             Body::Disk(DiskMessage::Space { is_full, health }) => {
-                disk_space::on_report(cx, from, is_full);
+                cx.shared.health.on_space_report(from, is_full, cx.now.monotonic);
                 if let Some(health) = health {
                     disk_health::on_report(cx, from, health);
                     self.chain.on_disk_health(cx);

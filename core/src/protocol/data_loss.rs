@@ -223,7 +223,7 @@ fn should_abandon_copy(
     let (shared, me) = (&cx.shared, cx.shared.me);
     let replicas = shared.cluster.replicas(group, partition);
     let is_available =
-        |replica: ReplicaSlot| replica.node == me || replica.counted && shared.reachability.is_reachable(replica.node);
+        |replica: ReplicaSlot| replica.node == me || replica.counted && shared.health.is_reachable(replica.node);
     !shared.cluster.is_chain(group)
         && replicas.replica_on(me).is_some_and(|replica| replica.generation == generation)
         && (replicas.needs_rebuild(me) || replicas.old_replicas().all(is_available))

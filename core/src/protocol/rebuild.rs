@@ -175,8 +175,8 @@ impl Rebuild {
                 continue;
             }
             let is_awaited = |source: &NodeId| !pending_replica.completed_sources.contains(source);
-            let is_stalled = all.len() < needed
-                || all.iter().any(|source| is_awaited(source) && !cx.shared.reachability.is_healthy(*source));
+            let is_stalled =
+                all.len() < needed || all.iter().any(|source| is_awaited(source) && !cx.shared.health.is_up(*source));
             if is_stalled
                 && completed_in_region.len() < cx.shared.config.limits.get(Limit::ChangePartitions)
                 && pending_replica.has_read_region(cx.shared, partition_ref)
@@ -250,7 +250,7 @@ impl Rebuild {
 impl PendingReplica {
     /// Returns whether the move to this replica can end without the sources that have not finished.
     fn may_skip_stragglers(&self, cx: &Context<'_>, partition: PartitionRef) -> bool {
-        let NodeState { cluster, reachability, me, straggler_deadlines, .. } = &*cx.shared;
+        let NodeState { cluster, health, me, straggler_deadlines, .. } = &*cx.shared;
         let replicas = cluster.replicas(partition.group, partition.id);
         // A replica in another region does not stand for the local quorums of this one.
         let replaced = cluster.replaced_in_region(replicas, *me);
@@ -258,7 +258,7 @@ impl PendingReplica {
         straggler_deadlines.get(&partition).is_some_and(|deadline| cx.instant() >= *deadline)
             && replaced.is_some_and(|node| self.completed_sources.contains(&node))
             && 2 * self.completed_sources.len() >= usize::from(replicas.size())
-            && replicas.old_replicas().all(|replica| replica.counted && reachability.is_reachable(replica.node))
+            && replicas.old_replicas().all(|replica| replica.counted && health.is_reachable(replica.node))
     }
 
     /// Returns whether this replica has read enough to be in sync for its region, and is not marked so yet.

@@ -27,13 +27,13 @@ pub(crate) fn plan_relays(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeI
     for target in tally.unanswered().filter(|target| target.node == target.stands_for) {
         let region = cluster.region(target.node);
         // An unreachable replica is neither a relay nor a forwarding target.
-        if region != local_region && cx.shared.reachability.is_reachable(target.node) {
+        if region != local_region && cx.shared.health.is_reachable(target.node) {
             regions.entry(region).or_default().push(target.node);
         }
     }
     for mut replicas in regions.into_values().filter(|replicas| replicas.len() > 1) {
         // A slow relay would hold up the others until the resend, which waits for its round trip.
-        let round_trip = |node: &NodeId| cx.shared.round_trips.to(*node);
+        let round_trip = |node: &NodeId| cx.shared.health.round_trip(*node);
         let limit = replicas.iter().map(round_trip).min().unwrap_or_default() + cx.shared.config.resend_interval;
         let relay = replicas.iter().position(|node| round_trip(node) < limit).unwrap_or(0);
         relays.insert(replicas.remove(relay), replicas);

@@ -190,8 +190,8 @@ impl Replica {
                     return;
                 }
                 // The writes before a hung disk would pile up until this node had no room for its own clients.
-                if cx.shared.has_faulty_disk()
-                    && cx.shared.write_times.waiting(cx.instant()) > cx.shared.config.request_timeout
+                if cx.shared.health.is_own_disk_faulty()
+                    && cx.shared.health.oldest_write(cx.instant()) > cx.shared.config.request_timeout
                 {
                     return sometimes!(cx, "replica: a write to a hung disk is dropped");
                 }

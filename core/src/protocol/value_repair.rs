@@ -17,7 +17,7 @@ use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::protocol::hints::Hints;
 use crate::state::context::{Context, NodeState};
-use crate::state::round_trips::remote_transfer_time;
+use crate::state::health::round_trips::remote_transfer_time;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
@@ -202,7 +202,7 @@ impl ValueRepair {
             return self.wait_for_own_replica(cx, attempt);
         }
         match attempt.sources.last() {
-            Some(&source) if cx.shared.reachability.is_reachable(source) => self.ask(cx, attempt, source, None),
+            Some(&source) if cx.shared.health.is_reachable(source) => self.ask(cx, attempt, source, None),
             Some(_) => self.on_source_missing(cx, attempt, is_serving),
             None => self.retry_later(cx, attempt),
         }

@@ -6,25 +6,18 @@ use crate::io::message::{Body, Message, ReplicaRequest, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::{Timer, Timers};
 use crate::state::clock_skew::ClockSkew;
-use crate::state::faulty_disks::{self, FaultyDisks};
-use crate::state::full_disks::FullDisks;
+use crate::state::health::{Health, faulty_disks};
 use crate::state::history::{History, Recoveries};
 use crate::state::lease_guard::LeaseGuard;
-use crate::state::link_queues::LinkQueues;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
-use crate::state::one_way_peers::OneWayPeers;
-use crate::state::outages::Outages;
-use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
 use crate::state::restart::Restart;
-use crate::state::round_trips::RoundTrips;
 use crate::state::stragglers::StragglerDeadlines;
 use crate::state::timestamps::TimestampAllocator;
 use crate::state::window::{Link, StreamWindows};
-use crate::state::write_times::WriteTimes;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
@@ -59,8 +52,7 @@ pub(crate) struct NodeState {
     pub(crate) clock_skew: ClockSkew,
     /// The wall-clock trust status last reported to the host, if any.
     pub(crate) reported_trust: Option<bool>,
-    /// This node's view of which peers are reachable.
-    pub(crate) reachability: Reachability,
+    pub(crate) health: Health,
     /// The read lease under which this node serves chain reads.
     pub(crate) lease: ReadLease,
     pub(crate) timers: Timers,
@@ -85,15 +77,8 @@ pub(crate) struct NodeState {
     pub(crate) lease_renewals: LeaseRenewals,
     pub(crate) rebuilds: Rebuilds,
     pub(crate) recoveries: Recoveries,
-    pub(crate) round_trips: RoundTrips,
     pub(crate) restart: Restart,
     pub(crate) stream_windows: StreamWindows,
-    pub(crate) full_disks: FullDisks,
-    pub(crate) outages: Outages,
-    pub(crate) write_times: WriteTimes,
-    pub(crate) faulty_disks: FaultyDisks,
-    pub(crate) one_way_peers: OneWayPeers,
-    pub(crate) link_queues: LinkQueues,
     /// See `protocol/chain/faulty_disk.rs`.
     pub(crate) unstored_chains: BTreeMap<PartitionRef, PartitionConfig>,
     pub(crate) straggler_deadlines: StragglerDeadlines,
@@ -104,12 +89,6 @@ pub(crate) struct NodeState {
     pub(crate) needs_served_version: bool,
     /// When this node last coordinated or served a client's request.
     pub(crate) last_request_at: Option<Instant>,
-    /// The members whose disk is broken, this node included; see [`FaultyDisks::broken`].
-    pub(crate) broken_disks: Outages,
-    /// Whether the local disk is faulty, and clients are better served by other members.
-    pub(crate) is_disk_avoided: bool,
-    /// The time at which each peer last answered a heartbeat of the transport.
-    pub(crate) heartbeat_answers: BTreeMap<NodeId, Instant>,
 }
 
 impl NodeState {
@@ -124,14 +103,6 @@ impl NodeState {
     /// Returns whether an epoch is in the same history of the configuration log as the applied changes.
     pub(crate) fn is_own_history(&self, epoch: Epoch) -> bool {
         History::of(epoch, &self.config) == History::of(self.cluster.epoch(), &self.config)
-    }
-
-    pub(crate) fn has_faulty_disk(&self) -> bool {
-        self.faulty_disks.contains(self.me)
-    }
-
-    pub(crate) fn has_broken_disk(&self) -> bool {
-        self.broken_disks.contains(self.me)
     }
 
     /// Returns the nodes that must hear of a bad disk. A member may count on a serving node that has not accepted it,
@@ -206,9 +177,8 @@ impl Context<'_> {
 
     /// Returns the members that this node has seen down, or with a broken disk, for `down_after`.
     pub(crate) fn abandoned_members(&self) -> impl Iterator<Item = NodeId> {
-        let NodeState { outages, broken_disks, config, cluster, me, .. } = &*self.shared;
-        let all = [outages, broken_disks].into_iter().flat_map(|it| it.abandoned(config.down_after, self.instant()));
-        all.filter(move |node| node != me && cluster.is_member(*node))
+        let all = self.shared.health.abandoned(self.shared.config.down_after, self.instant());
+        all.filter(|node| self.shared.cluster.is_member(*node))
     }
 
     /// Returns the monotonic clock reading.
@@ -229,7 +199,7 @@ impl Context<'_> {
     }
 
     pub(crate) fn link(&self, peer: NodeId) -> Link {
-        Link::new(&self.shared.round_trips, &self.shared.config, peer)
+        Link::new(self.shared.health.round_trip(peer), &self.shared.config)
     }
 
     /// Sends a message to a peer. A message to this node itself is handled within the current input.
@@ -280,7 +250,7 @@ impl Context<'_> {
             self.arm_expiry_timer();
         }
         if matches!(op, StoreOp::Apply { .. }) {
-            self.shared.write_times.on_issued(token, self.now.monotonic);
+            self.shared.health.on_write_issued(token, self.now.monotonic);
             self.schedule_disk_check();
         }
         self.effects.push_with(|| Effect::Store { token, op });

@@ -9,7 +9,6 @@
 //!
 //! The rate is sampled as in TCP BBR.
 
-use crate::state::round_trips::RoundTrips;
 use crate::types::config::Config;
 use crate::types::id::NodeId;
 use crate::types::time::{Duration, Instant};
@@ -63,8 +62,8 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(round_trips: &RoundTrips, config: &Config, peer: NodeId) -> Self {
-        Self { round_trip: round_trips.to(peer), request_timeout: config.request_timeout }
+    pub(crate) fn new(round_trip: Duration, config: &Config) -> Self {
+        Self { round_trip, request_timeout: config.request_timeout }
     }
 
     /// Returns the number of base windows that the round trip justifies: 1 below 6 ms, and 64 from 192 ms.

@@ -26,8 +26,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// node. The block at the end puts them together again.
 macro_rules! saved_node {
     (
-        parts { $($part:ident: $Part:ty = $($place:ident).+,)* }
-        later parts { $($later:ident: $Later:ty = $($later_place:ident).+,)* }
+        |$shared:ident, $protocols:ident, $health:ident|
+        parts { $($part:ident: $Part:ty = $place:expr,)* }
+        later parts { $($later:ident: $Later:ty = $later_place:expr,)* }
         $node:block
     ) => {
         #[derive(Deserialize)]
@@ -45,10 +46,12 @@ macro_rules! saved_node {
 
         impl Serialize for InitializedNode {
             fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                let Self { shared: $shared, protocols: $protocols } = self;
+                let $health = $shared.health.saved();
                 let names = [$(stringify!($part),)* $(stringify!($later),)*];
                 let mut parts = to.serialize_struct("SavedNode", names.len())?;
-                $(parts.serialize_field(stringify!($part), &self.$($place).+)?;)*
-                $(parts.serialize_field(stringify!($later), &self.$($later_place).+)?;)*
+                $(parts.serialize_field(stringify!($part), &$place)?;)*
+                $(parts.serialize_field(stringify!($later), &$later_place)?;)*
                 parts.end()
             }
         }
@@ -56,6 +59,7 @@ macro_rules! saved_node {
 }
 
 saved_node! {
+    |shared, protocols, health|
     parts {
         me: NodeId = shared.me,
         sender: crate::io::message::Sender = shared.sender,
@@ -89,7 +93,7 @@ saved_node! {
         timestamps: state::timestamps::TimestampAllocator = shared.timestamps,
         clock_skew: state::clock_skew::ClockSkew = shared.clock_skew,
         reported_trust: Option<bool> = shared.reported_trust,
-        reachability: state::reachability::Reachability = shared.reachability,
+        reachability: state::health::reachability::Reachability = health.reachability,
         lease: state::read_lease::ReadLease = shared.lease,
         timers: crate::io::timers::Timers = shared.timers,
         rng: rand_chacha::ChaCha8Rng = shared.rng,
@@ -133,26 +137,26 @@ saved_node! {
         paid_at: Instant = shared.rebuilds.paid_at,
         recoveries: state::history::Recoveries = shared.recoveries,
         lease_renewals: state::read_lease::LeaseRenewals = shared.lease_renewals,
-        round_trips: state::round_trips::RoundTrips = shared.round_trips,
+        round_trips: state::health::round_trips::RoundTrips = health.round_trips,
         restart: state::restart::Restart = shared.restart,
         down_after: Duration = shared.config.down_after,
         stream_windows: state::window::StreamWindows = shared.stream_windows,
-        full_disks: state::full_disks::FullDisks = shared.full_disks,
-        outages: state::outages::Outages = shared.outages,
-        write_times: state::write_times::WriteTimes = shared.write_times,
-        faulty_disks: state::faulty_disks::FaultyDisks = shared.faulty_disks,
+        full_disks: state::health::full_disks::FullDisks = health.full_disks,
+        outages: state::health::outages::Outages = health.outages,
+        write_times: state::health::write_times::WriteTimes = health.write_times,
+        faulty_disks: state::health::faulty_disks::FaultyDisks = health.faulty_disks,
         unstored_chains: BTreeMap<PartitionRef, crate::cluster::PartitionConfig> = shared.unstored_chains,
         chain_members_min: u8 = shared.config.chain_members_min,
         straggler_deadlines: state::stragglers::StragglerDeadlines = shared.straggler_deadlines,
-        one_way_peers: state::one_way_peers::OneWayPeers = shared.one_way_peers,
-        link_queues: state::link_queues::LinkQueues = shared.link_queues,
+        one_way_peers: state::health::one_way_peers::OneWayPeers = health.one_way_peers,
+        link_queues: state::health::link_queues::LinkQueues = health.link_queues,
         damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)> = shared.damaged_values,
         last_request_at: Option<Instant> = shared.last_request_at,
         limits: crate::types::limits::Limits = shared.config.limits,
         slow_write: Option<Duration> = shared.config.slow_write,
-        broken_disks: state::outages::Outages = shared.broken_disks,
-        is_disk_avoided: bool = shared.is_disk_avoided,
-        heartbeat_answers: BTreeMap<NodeId, Instant> = shared.heartbeat_answers,
+        broken_disks: state::health::outages::Outages = health.broken_disks,
+        is_disk_avoided: bool = health.is_disk_avoided,
+        heartbeat_answers: BTreeMap<NodeId, Instant> = health.heartbeat_answers,
         value_waits: state::value_waits::ValueWaits = shared.value_waits,
         needs_served_version: bool = shared.needs_served_version,
     }
@@ -165,14 +169,18 @@ saved_node! {
             slow_write, chain_members_min, rebuild_rate, has_partial_reads, limits,
             lease: lease_length,
         };
+        let seen = state::health::Observations {
+            reachability, round_trips, one_way_peers, link_queues, heartbeat_answers, outages, full_disks, write_times,
+            faulty_disks, broken_disks, is_disk_avoided,
+        };
         let mut node = InitializedNode {
             shared: NodeState {
                 me, sender, config, cluster, fingerprint, accepted_peers, timestamps, clock_skew, reported_trust,
-                reachability, lease, timers, rng, stores_issued, store_bytes_waiting, merkle, clearing,
-                damaged_partitions, next_expiry, to_self, lease_guard, recoveries, lease_renewals, round_trips,
-                restart, stream_windows, full_disks, outages, write_times, faulty_disks, unstored_chains,
-                straggler_deadlines, one_way_peers, link_queues, damaged_values, last_request_at, broken_disks,
-                is_disk_avoided, heartbeat_answers, value_waits, needs_served_version,
+                lease, timers, rng, stores_issued, store_bytes_waiting, merkle, clearing, damaged_partitions,
+                next_expiry, to_self, lease_guard, recoveries, lease_renewals, restart, stream_windows,
+                unstored_chains, straggler_deadlines, damaged_values, last_request_at, value_waits,
+                needs_served_version,
+                health: state::health::Health::new(me, seen),
                 rebuilds: state::rebuilds::Rebuilds { screened, paid_at },
                 local_partitions: Default::default(),
             },

@@ -211,7 +211,7 @@ impl Repair {
                 partition.stage = Stage::Paused(differences);
                 // Each reply moves the end of the pause, so that it is long enough for every partition.
                 let second_pass_at =
-                    cx.instant() + cx.shared.round_trips.timeout(from, cx.shared.config.resend_interval);
+                    cx.instant() + cx.shared.health.reply_timeout(from, cx.shared.config.resend_interval);
                 cx.shared.timers.set(RepairTimer::LookAgain, second_pass_at);
             }
             Stage::SecondPass(before) => {

@@ -165,7 +165,7 @@ impl Repair {
     /// Returns a reachable requested peer, or else the co-replica after the peer of the last round.
     fn next_peer(&mut self, cx: &Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
-        let is_candidate = |&node: &NodeId| node != me && cx.shared.reachability.is_reachable(node);
+        let is_candidate = |&node: &NodeId| node != me && cx.shared.health.is_reachable(node);
         let mut members: Vec<NodeId> =
             cx.shared.cluster.members().map(|member| member.id).filter(is_candidate).collect();
         self.requested_peers.retain(|node| members.contains(node));

@@ -57,7 +57,7 @@ impl Chain {
             return;
         }
 
-        let timeout = |member: &NodeId| cx.shared.round_trips.timeout(*member, cx.shared.config.resend_interval);
+        let timeout = |member: &NodeId| cx.shared.health.reply_timeout(*member, cx.shared.config.resend_interval);
         if comparison.awaited.iter().any(|member| cx.instant() < comparison.asked_at + timeout(member)) {
             return;
         }

@@ -34,9 +34,9 @@ impl Chain {
     pub(super) fn refresh_failure_state(&mut self, cx: &mut Context<'_>, bytes: usize) {
         let members: BTreeMap<NodeId, ChainId> =
             self.links.values().flat_map(|link| link.members.all().map(|member| (member, link.chain))).collect();
-        let reachability = &cx.shared.reachability;
-        self.unreachable_since.retain(|node, _| !reachability.is_reachable(*node) && members.contains_key(node));
-        for &node in members.keys().filter(|node| !reachability.is_reachable(**node)) {
+        let health = &cx.shared.health;
+        self.unreachable_since.retain(|node, _| !health.is_reachable(*node) && members.contains_key(node));
+        for &node in members.keys().filter(|node| !health.is_reachable(**node)) {
             self.unreachable_since.entry(node).or_insert(cx.now.monotonic);
         }
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
@@ -69,7 +69,7 @@ impl Chain {
         // A node that receives nothing sees all others as failed, and its proposals might still get through. The
         // only voter need not hold back, because the others cannot exclude it.
         let is_only_voter = matches!(cx.shared.cluster.voters(), [only] if only.node == cx.shared.me);
-        let may_exclude = is_only_voter || now < cx.shared.reachability.last_message_at() + half(timeout);
+        let may_exclude = is_only_voter || now < cx.shared.health.last_message_at() + half(timeout);
         let mut joining = self.joins();
         let (mut steps, mut backoffs) = (Vec::new(), Vec::new());
         for (&partition_ref, link) in &self.links {

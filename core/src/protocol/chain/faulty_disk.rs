@@ -14,10 +14,10 @@ use crate::types::id::PartitionRef;
 impl Chain {
     /// Handles a possible change of the faulty disks.
     pub(crate) fn on_disk_health(&mut self, cx: &mut Context<'_>) {
-        if !cx.shared.has_faulty_disk() {
+        if !cx.shared.health.is_own_disk_faulty() {
             cx.shared.unstored_chains.clear();
         }
-        if !cx.shared.faulty_disks.is_empty() {
+        if cx.shared.health.faulty_disks().next().is_some() {
             self.schedule_check_if_needed(cx);
         }
     }
@@ -26,7 +26,7 @@ impl Chain {
     pub(crate) fn on_newer_config(&mut self, cx: &mut Context<'_>, config: &PartitionConfig) {
         let cluster = &cx.shared.cluster;
         let partition = PartitionRef::new(config.group, config.partition);
-        if cx.shared.has_faulty_disk()
+        if cx.shared.health.is_own_disk_faulty()
             && cluster.accepts_config(config)
             && cluster.is_chain(config.group)
             && config.epoch > route(cx, partition).0.epoch

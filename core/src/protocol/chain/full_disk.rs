@@ -45,12 +45,12 @@ impl Chain {
     /// On the head, tells the excluded replicas with a full disk of the deletions that have committed after `from`.
     pub(super) fn announce_deletions(&self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
         let link = &self.links[&partition];
-        if cx.shared.full_disks.is_empty() || link.members.head() != Some(cx.shared.me) {
+        if !cx.shared.health.knows_full_disks() || link.members.head() != Some(cx.shared.me) {
             return;
         }
         let replicas = cx.shared.cluster.replicas(partition.group, partition.id).old_replicas().map(|slot| slot.node);
         let is_target =
-            |node: &NodeId| cx.shared.full_disks.contains(*node) && link.members.all().all(|member| member != *node);
+            |node: &NodeId| !cx.shared.health.has_space(*node) && link.members.all().all(|member| member != *node);
         let targets: Vec<NodeId> = replicas.filter(is_target).collect();
         for update in link.updates.range(from + 1..=link.committed).map(|(_, entry)| &entry.update) {
             // A replica may already have later writes than a deletion from an earlier epoch.
@@ -74,12 +74,12 @@ impl Chain {
 }
 
 pub(super) fn is_full(cx: &Context<'_>) -> bool {
-    cx.shared.full_disks.contains(cx.shared.me)
+    !cx.shared.health.has_space(cx.shared.me)
 }
 
 /// Returns whether a chain refuses values, because no serving member has space.
 pub(super) fn lacks_space(cx: &Context<'_>, partition: PartitionRef) -> bool {
     let serving =
         || cx.shared.cluster.replicas(partition.group, partition.id).old_replicas().filter(|slot| slot.counted);
-    !cx.shared.full_disks.is_empty() && serving().all(|slot| cx.shared.full_disks.contains(slot.node))
+    cx.shared.health.knows_full_disks() && serving().all(|slot| !cx.shared.health.has_space(slot.node))
 }

@@ -25,7 +25,7 @@ pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: Node
     if member == shared.me || !shared.is_degraded(member) {
         return false;
     }
-    if shared.broken_disks.contains(member) || shared.is_link_too_slow(member) {
+    if !shared.health.can_store(member) || shared.is_link_too_slow(member) {
         return true;
     }
 
@@ -36,7 +36,7 @@ pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: Node
         return !is_short(cx, partition);
     }
     // A failed member goes first, and the chain may then need the slow one.
-    let has_failed = |node: NodeId| !shared.reachability.is_reachable(node) || shared.broken_disks.contains(node);
+    let has_failed = |node: NodeId| !shared.health.can_serve(node);
     can_spare_member(cx, partition) && !replicas.old_replicas().any(|it| it.counted && has_failed(it.node))
 }
 
@@ -52,18 +52,18 @@ pub(super) fn is_kept_out_by_link(cx: &Context<'_>, partition: PartitionRef, pee
 /// Returns whether this node should leave exclusions to another member. Its own disk may be why the others seem
 /// slow or silent, and the chain must not be left with it.
 pub(super) fn must_not_blame(shared: &NodeState, serving: &[NodeId]) -> bool {
-    let mut others = serving.iter().filter(|node| **node != shared.me && shared.reachability.is_healthy(**node));
-    let has_better_disk = |node: &NodeId| shared.has_broken_disk() || shared.faulty_disks.is_better_than_local(*node);
-    shared.has_faulty_disk() && others.any(has_better_disk)
+    let mut others = serving.iter().filter(|node| **node != shared.me && shared.health.is_up(**node));
+    let has_better_disk = |node: &NodeId| shared.health.is_own_disk_broken() || shared.health.has_better_disk(*node);
+    shared.health.is_own_disk_faulty() && others.any(has_better_disk)
 }
 
 /// Returns whether this node is a head that cannot set expiry times, while its successor could. It rejoins as the tail.
 pub(super) fn has_wrong_head_clock(cx: &Context<'_>, partition: PartitionRef, link: &Link) -> bool {
-    let NodeState { me, clock_skew, cluster, config, reachability, reported_trust, .. } = &*cx.shared;
+    let NodeState { me, clock_skew, cluster, config, health, reported_trust, .. } = &*cx.shared;
     let [head, next, ..] = link.members.serving[..] else { return false };
     *reported_trust == Some(false)
         && head == *me
         && can_spare_member(cx, partition)
-        && link.members.all().all(|member| reachability.is_healthy(member) && !cx.shared.is_degraded(member))
+        && link.members.all().all(|member| health.is_up(member) && !cx.shared.is_degraded(member))
         && clock_skew.is_better_than_local(next, cx.now, cluster, config)
 }

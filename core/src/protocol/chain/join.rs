@@ -481,7 +481,7 @@ impl Chain {
             return resend;
         };
         let bytes = if joining.resume_after.is_some() { self.join_page_bytes(cx, source) * self.joins() } else { 0 };
-        cx.shared.round_trips.timeout(source, resend) + transit(cx, source, bytes)
+        cx.shared.health.reply_timeout(source, resend) + transit(cx, source, bytes)
     }
 
     /// Persists that a joining member has caught up, if it has.

@@ -44,6 +44,6 @@ pub(super) fn is_short_for(cx: &Context<'_>, partition: PartitionRef, write: &Ch
 
 pub(super) fn is_short_for_deletes(cx: &Context<'_>, partition: PartitionRef) -> bool {
     let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
-    let counted = replicas.old_replicas().filter(|slot| slot.counted || cx.shared.full_disks.contains(slot.node));
+    let counted = replicas.old_replicas().filter(|slot| slot.counted || !cx.shared.health.has_space(slot.node));
     counted.count() < usize::from(serving_and_needed(cx, partition).1)
 }

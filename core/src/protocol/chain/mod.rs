@@ -467,7 +467,7 @@ impl Chain {
     /// Schedules a check if the failure detector has declared a member down. The transport does not report a member that
     /// stays connected, such as a fenced one, and an idle chain sends it nothing that could go unanswered.
     pub(crate) fn on_member_states(&mut self, cx: &mut Context<'_>) {
-        if cx.shared.reachability.down_members().next().is_some() {
+        if cx.shared.health.down_members().next().is_some() {
             self.schedule_check_if_needed(cx);
         }
     }
@@ -485,7 +485,7 @@ impl Chain {
     }
 
     fn needs_check(&self, cx: &Context<'_>) -> bool {
-        let has_failed = |node: NodeId| !cx.shared.reachability.is_reachable(node) || cx.shared.is_degraded(node);
+        let has_failed = |node: NodeId| !cx.shared.health.is_reachable(node) || cx.shared.is_degraded(node);
         let has_failed_member = |link: &Link| link.members.all().any(has_failed) && link.members.all().count() > 1;
         !self.requests.is_empty()
             || self.has_recent_reads(cx)

@@ -79,7 +79,7 @@ impl Chain {
         let (of, head, follows_durable) = (link.chain, id_of(cx, link), link.stored + 1 == at);
         for &member in &link.members.serving[1..] {
             // Across regions, the sync is a small part of the latency, and bandwidth is scarce.
-            if is_remote(cx, member) || !cx.shared.reachability.is_reachable(member) {
+            if is_remote(cx, member) || !cx.shared.health.is_reachable(member) {
                 break;
             }
             let update = Box::new(update.clone());
@@ -175,7 +175,7 @@ impl Chain {
             return false;
         }
         let (of, member, first) = (link.chain, id_of(cx, link), link.last_sequence() + 1 - digests.len() as u64);
-        link.resend_at = cx.instant() + cx.shared.round_trips.timeout(predecessor, cx.shared.config.resend_interval);
+        link.resend_at = cx.instant() + cx.shared.health.reply_timeout(predecessor, cx.shared.config.resend_interval);
         cx.send(predecessor, Body::Overlap(OverlapMessage::Verify { of, member, first, digests }));
         true
     }

@@ -80,7 +80,7 @@ impl Chain {
     pub(super) fn refresh_contacts(&mut self, cx: &mut Context<'_>, members: &BTreeMap<NodeId, ChainId>, bytes: usize) {
         for (&member, &chain) in members {
             let is_silent = self.contacts.get(&member).is_some_and(|contact| contact.silence.is_some());
-            if is_silent || !cx.shared.reachability.is_reachable(member) {
+            if is_silent || !cx.shared.health.is_reachable(member) {
                 self.record_silence(cx, member);
                 self.probe(cx, member, chain, Duration::ZERO);
             }
@@ -94,7 +94,7 @@ impl Chain {
             };
             contact.transit = contact.transit.max(transit(cx, peer, bytes));
             contact.is_suspected |= now >= first + reply_timeout(cx, peer) + contact.transit;
-            if now >= last + cx.shared.round_trips.timeout(peer, resend) + resend {
+            if now >= last + cx.shared.health.reply_timeout(peer, resend) + resend {
                 contact.silence = None;
             }
         }
@@ -118,7 +118,7 @@ impl Chain {
 
     /// Returns whether requests should avoid the direct link to a peer.
     pub(super) fn is_suspected(&self, cx: &Context<'_>, peer: NodeId) -> bool {
-        !cx.shared.reachability.is_reachable(peer)
+        !cx.shared.health.is_reachable(peer)
             || peer != cx.shared.me && cx.shared.is_link_slow(peer)
             || self.contacts.get(&peer).is_some_and(|contact| contact.is_suspected)
     }

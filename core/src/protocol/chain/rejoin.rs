@@ -61,7 +61,7 @@ impl Chain {
         let batch = batch
             .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
-            .filter(|partition| !cx.shared.has_faulty_disk() || is_short(cx, **partition))
+            .filter(|partition| !cx.shared.health.is_own_disk_faulty() || is_short(cx, **partition))
             .copied();
         let batch: Vec<PartitionRef> = cx.shared.config.limits.take(Limit::RejoinRequests, batch);
 

@@ -29,12 +29,12 @@ impl Chain {
         tries: u32,
     ) -> Option<NodeId> {
         // No node reaches it. A write that is never sent fails with a definite outcome.
-        if cx.shared.reachability.down_members().any(|down| down == target) {
+        if cx.shared.health.down_members().any(|down| down == target) {
             return None;
         }
         let others = cx.shared.cluster.members().map(|member| member.id);
         let others = others.filter(|node| ![cx.shared.me, target].contains(node));
-        let mut relays: Vec<NodeId> = others.filter(|node| cx.shared.reachability.is_healthy(*node)).collect();
+        let mut relays: Vec<NodeId> = others.filter(|node| cx.shared.health.is_up(*node)).collect();
         let region = |node: NodeId| cx.shared.cluster.region(node);
         let reaches_region = relays.iter().any(|node| region(*node) == region(target));
         let has_neighbours = cx.shared.cluster.members().any(|it| it.id != target && region(it.id) == region(target));
@@ -46,7 +46,7 @@ impl Chain {
                 self.is_suspected(cx, node),
                 is_detour != is_region_cut,
                 !serving.contains(&node),
-                cx.shared.round_trips.to(node),
+                cx.shared.health.round_trip(node),
             )
         });
         relays.truncate(RELAYS_MAX);

@@ -160,7 +160,7 @@ impl Chain {
         // The earlier attempt of a retry may have taken effect, and a node with a faulty disk may not know the members.
         if named.is_none()
             && write.as_ref().is_some_and(|it| is_short_for(cx, partition, it))
-            && !cx.shared.has_faulty_disk()
+            && !cx.shared.health.is_own_disk_faulty()
         {
             sometimes!(cx, "chain: a write is refused because too few members serve");
             let (have, need) = serving_and_needed(cx, partition);
@@ -212,7 +212,7 @@ impl Chain {
         let Some(request) = self.requests.get(&counter) else { return };
         let now = cx.instant();
         let (chain, members) = route(cx, request.partition);
-        if cx.shared.has_faulty_disk() && (request.tries > 0 || members.serving.contains(&cx.shared.me)) {
+        if cx.shared.health.is_own_disk_faulty() && (request.tries > 0 || members.serving.contains(&cx.shared.me)) {
             ask_for_newer(cx, chain, &members);
         }
         let (tries, resend) = (request.tries, cx.shared.config.resend_interval);
@@ -236,7 +236,7 @@ impl Chain {
                 (ChainMessage::Order { of: chain, request_id, named, within, key, write }, timeout)
             }
             None => {
-                let timeout = target.map_or(resend, |member| cx.shared.round_trips.timeout(member, resend));
+                let timeout = target.map_or(resend, |member| cx.shared.health.reply_timeout(member, resend));
                 (
                     ChainMessage::Read {
                         of: chain,
@@ -261,7 +261,7 @@ impl Chain {
             self.record_silence(cx, target);
             // A non-member cannot have the head excluded, so it asks the head's successor to probe it.
             let next = members.serving.get(1).filter(|_| !members.serving.contains(&cx.shared.me));
-            if let Some(next) = next.filter(|next| cx.shared.reachability.is_reachable(**next)) {
+            if let Some(next) = next.filter(|next| cx.shared.health.is_reachable(**next)) {
                 cx.send(*next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
             }
         }
@@ -300,11 +300,11 @@ impl Chain {
         // A request that passes another region has time for few tries, and cannot wait until the link is suspected.
         let is_urgent =
             tries > 0 && serving.iter().any(|node| is_remote(cx, *node)) && (is_write || serving.len() == 1);
-        let is_quiet = || !self.has_answered(cx, target, cx.shared.round_trips.timeout(target, check_interval(cx)));
+        let is_quiet = || !self.has_answered(cx, target, cx.shared.health.reply_timeout(target, check_interval(cx)));
         let needs_relay = is_suspected || (is_urgent || tries > 1) && is_quiet();
         let relay = needs_relay.then(|| self.pick_relay(cx, serving, target, tries)).flatten();
         // The head knows a write's previous value only until its first answer, which must take a way that works.
-        let is_direct = cx.shared.reachability.is_reachable(target) && !(is_suspected && relay.is_some() && tries == 0);
+        let is_direct = cx.shared.health.is_reachable(target) && !(is_suspected && relay.is_some() && tries == 0);
         [is_direct.then_some(target), relay]
     }
 
@@ -317,19 +317,19 @@ impl Chain {
         counter: u64,
         tries: u32,
     ) -> Option<NodeId> {
-        let (me, reachability) = (cx.shared.me, &cx.shared.reachability);
+        let (me, health) = (cx.shared.me, &cx.shared.health);
         if serving.contains(&me) {
             return Some(me);
         }
-        let is_cut_off = |node: NodeId| cx.shared.is_link_one_way(node, cx.instant());
+        let is_cut_off = |node: NodeId| cx.shared.health.may_be_deaf(node, cx.instant());
         let is_avoided = |node: NodeId| self.is_suspected(cx, node) || is_cut_off(node);
-        let rank = |node: &NodeId| (is_avoided(*node), reachability.suspicion(*node), is_remote(cx, *node));
+        let rank = |node: &NodeId| (is_avoided(*node), health.suspicion(*node), is_remote(cx, *node));
         let best = serving.iter().map(rank).min()?;
         let mut candidates: Vec<NodeId> = serving.iter().copied().filter(|node| rank(node) == best).collect();
         let first = (counter % candidates.len() as u64) as usize;
         candidates.rotate_left(first);
         if tries > 0 {
-            let may_answer = |node: NodeId| reachability.is_reachable(node) && !is_cut_off(node);
+            let may_answer = |node: NodeId| health.is_reachable(node) && !is_cut_off(node);
             candidates.extend(serving.iter().filter(|node| rank(node) != best && may_answer(**node)));
         }
         Some(candidates[tries as usize % candidates.len()])
@@ -533,7 +533,7 @@ fn avoids_local_replica(cx: &Context<'_>, request: &ChainRequest, serving: &[Nod
     let (shared, now) = (&*cx.shared, cx.instant());
     let cannot_confirm = serving.contains(&shared.me)
         && !shared.lease.is_valid(now, shared.cluster.epoch())
-        && serving.iter().any(|member| shared.is_link_one_way(*member, now));
+        && serving.iter().any(|member| shared.health.may_be_deaf(*member, now));
     match request.tries % 2 {
         0 => cannot_confirm,
         _ => !cannot_confirm && shared.damaged_values.contains(&(request.partition, request.key.clone())),

@@ -7,7 +7,7 @@ use super::Chain;
 use super::link::Link;
 use crate::cluster::ChainMembers;
 use crate::state::context::Context;
-use crate::state::round_trips::REMOTE_RATE_MIN;
+use crate::state::health::round_trips::REMOTE_RATE_MIN;
 use crate::types::id::NodeId;
 use crate::types::time::Duration;
 
@@ -58,7 +58,7 @@ impl Chain {
         if !is_remote(cx, peer) {
             return window;
         }
-        let wanted = (cx.shared.round_trips.to(peer).as_micros() / JOIN_ROUND_TRIP_PER_WINDOW.as_micros()) as usize;
+        let wanted = (cx.shared.health.round_trip(peer).as_micros() / JOIN_ROUND_TRIP_PER_WINDOW.as_micros()) as usize;
         let windows = wanted.min(JOIN_PAGE_WINDOWS_MAX).min(JOIN_WINDOWS_MAX / self.joins().max(1));
         (window * windows).min(JOIN_PAGE_BYTES_MAX).max(window)
     }
@@ -81,7 +81,7 @@ pub(super) fn check_interval(cx: &Context<'_>) -> Duration {
 /// Returns how long a peer may take to answer a probe that the next check sends.
 pub(super) fn reply_timeout(cx: &Context<'_>, peer: NodeId) -> Duration {
     half(cx.shared.config.election_timeout)
-        .max(check_interval(cx) + cx.shared.round_trips.timeout(peer, Duration::ZERO))
+        .max(check_interval(cx) + cx.shared.health.reply_timeout(peer, Duration::ZERO))
 }
 
 /// Returns how long to wait for the answer to a write of `bytes`, which passes every member and returns to the head.
@@ -109,7 +109,7 @@ fn circuit(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId>) -> Duration {
     let cluster = &cx.shared.cluster;
     let (mut sum, mut previous) = (0, cx.shared.me);
     for next in nodes.chain([cx.shared.me]) {
-        let [from, to] = [previous, next].map(|node| cx.shared.round_trips.to(node).as_micros());
+        let [from, to] = [previous, next].map(|node| cx.shared.health.round_trip(node).as_micros());
         // Two nodes of one region are close to each other, however far both are from this one.
         sum += if cluster.region(previous) == cluster.region(next) { from.abs_diff(to) } else { from + to };
         previous = next;

@@ -71,7 +71,7 @@ impl Coordinator {
     pub(super) fn forward(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, reason: Unavailable) {
         let Some(delegate) = self.choose_delegate(cx, pending) else { return self.fail(cx, pending, reason) };
         let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are forwarded") };
-        if !write.declined_by.is_empty() && !cx.shared.reachability.is_reachable(delegate.replica) {
+        if !write.declined_by.is_empty() && !cx.shared.health.is_reachable(delegate.replica) {
             // Trying an unreachable node would only turn a definite failure into an unknown outcome.
             return self.fail(cx, pending, reason);
         }
@@ -82,7 +82,7 @@ impl Coordinator {
     /// Forwards a write whose timestamp lease is overdue. Without a reachable delegate, it keeps waiting.
     pub(super) fn forward_waiting(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         if let Some(delegate) = self.choose_delegate(cx, pending)
-            && cx.shared.reachability.is_reachable(delegate.replica)
+            && cx.shared.health.is_reachable(delegate.replica)
         {
             sometimes!(cx, "forward: a write gives up waiting for a slow disk");
             self.awaiting_timestamp.retain(|&waiting| waiting != pending.request);
@@ -94,9 +94,9 @@ impl Coordinator {
     /// this node should coordinate it all the same.
     pub(super) fn avoid_faulty_disk(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
         if let Some(delegate) = self.choose_delegate(cx, pending)
-            && cx.shared.reachability.is_reachable(delegate.replica)
-            && cx.shared.faulty_disks.is_better_than_local(delegate.replica)
-            && (cx.shared.has_broken_disk() || !cx.shared.is_link_slow(delegate.replica))
+            && cx.shared.health.is_reachable(delegate.replica)
+            && cx.shared.health.has_better_disk(delegate.replica)
+            && (cx.shared.health.is_own_disk_broken() || !cx.shared.is_link_slow(delegate.replica))
         {
             sometimes!(cx, "forward: a node with a faulty disk forwards a write");
             self.forward_to(cx, pending, delegate);
@@ -104,7 +104,7 @@ impl Coordinator {
         }
 
         let needs_dot = matches!(pending.kind, RequestKind::Write(Write { versions: Versions::Replica, .. }));
-        if !needs_dot || !cx.shared.faulty_disks.has_local_failed() {
+        if !needs_dot || !cx.shared.health.has_disk_failed() {
             return false;
         }
         let need = pending.need.at_least();
@@ -120,7 +120,7 @@ impl Coordinator {
         reason: Unavailable,
     ) {
         match self.choose_delegate(cx, pending) {
-            Some(delegate) if cx.shared.reachability.is_reachable(delegate.replica) => {
+            Some(delegate) if cx.shared.health.is_reachable(delegate.replica) => {
                 sometimes!(cx, "forward: a node with an untrusted clock forwards a write");
                 self.forward_to(cx, pending, delegate);
             }
@@ -163,7 +163,7 @@ impl Coordinator {
     /// this node, or if the request should stay here for another reason.
     pub(super) fn first_replica(&self, cx: &Context<'_>, pending: &PendingRequest) -> Option<Delegate> {
         let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are forwarded") };
-        let NodeState { cluster, reachability, accepted_peers, me, .. } = &*cx.shared;
+        let NodeState { cluster, health, accepted_peers, me, .. } = &*cx.shared;
         let partition = PartitionRef::new(pending.group, pending.partition);
         let is_eligible = |slot: &ReplicaSlot| {
             cluster.counts_in_region(partition, *slot)
@@ -173,7 +173,7 @@ impl Coordinator {
         };
         let replicas = cluster.replicas(partition.group, partition.id).replicas().filter(is_eligible);
         let replica = replicas.map(|slot| slot.node).min_by_key(|node| delegate_rank(cx.shared, *node))?;
-        if replica == *me || pending.is_forwarded() || !reachability.is_reachable(replica) {
+        if replica == *me || pending.is_forwarded() || !health.is_reachable(replica) {
             return None;
         }
 
@@ -382,12 +382,12 @@ impl Coordinator {
 /// Orders the candidates for a delegate. A responsive one with a fast disk and link comes first, since no other may be tried
 /// while it is silent; then one with space.
 fn delegate_rank(shared: &NodeState, replica: NodeId) -> impl Ord + use<> {
-    let NodeState { reachability, broken_disks, full_disks, one_way_peers, .. } = shared;
+    let health = &shared.health;
     (
-        !reachability.is_reachable(replica) || broken_disks.contains(replica),
+        !health.can_serve(replica),
         shared.is_degraded(replica),
-        reachability.suspicion(replica),
-        one_way_peers.contains(replica),
-        full_disks.contains(replica),
+        health.suspicion(replica),
+        health.is_deaf(replica),
+        !health.has_space(replica),
     )
 }

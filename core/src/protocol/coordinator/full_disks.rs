@@ -41,12 +41,11 @@ impl Coordinator {
 pub(super) fn lacks_space(cx: &Context<'_>, admitted: &Admitted) -> bool {
     let is_put = matches!(admitted.kind, RequestKind::Write(Write { content: Content::Value(_), .. }));
     // A fallback may have space.
-    if cx.shared.full_disks.is_empty() || !is_put || admitted.is_sloppy {
+    if !cx.shared.health.knows_full_disks() || !is_put || admitted.is_sloppy {
         return false;
     }
     let partition = PartitionRef::new(admitted.group, admitted.partition);
     let tally = cx.shared.cluster.scaled_tally(partition, (admitted.need, admitted.scaling), cx.shared.me, false);
-    tally.is_some_and(|mut tally| {
-        cx.shared.full_disks.members().any(|member| tally.nack(member) == Verdict::Unreachable)
-    })
+    tally
+        .is_some_and(|mut tally| cx.shared.health.full_disks().any(|member| tally.nack(member) == Verdict::Unreachable))
 }

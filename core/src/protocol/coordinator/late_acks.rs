@@ -27,7 +27,7 @@ impl Coordinator {
         let Phase::Store { tally, record, .. } = &pending.phase else {
             unreachable!("the request is in its store phase")
         };
-        let is_response_possible = tally.unanswered().any(|target| cx.shared.reachability.is_reachable(target.node));
+        let is_response_possible = tally.unanswered().any(|target| cx.shared.health.is_reachable(target.node));
         sometimes!(
             cx,
             !is_response_possible && tally.missing().next().is_some(),
@@ -87,7 +87,7 @@ fn request_hints(cx: &mut Context<'_>, key: &Key, tally: &Tally) {
     }
     let me = cx.shared.me;
     if let Some(hint_holder) =
-        tally.acked().min_by_key(|&replica| (replica != me, !cx.shared.reachability.is_reachable(replica)))
+        tally.acked().min_by_key(|&replica| (replica != me, !cx.shared.health.is_reachable(replica)))
     {
         sometimes!(cx, hint_holder != me, "late acks: another node is asked to hold the hint");
         cx.send(hint_holder, Body::Hint(HintMessage::Keep { key: key.clone(), replicas }));

@@ -318,7 +318,7 @@ impl Coordinator {
         if let ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. } = reply {
             sometimes!(cx, "coordinator: a replica has a newer epoch");
             // The request would wait until this node has stored that configuration.
-            if cx.shared.has_broken_disk() {
+            if cx.shared.health.is_own_disk_broken() {
                 self.with_request(request, |this, pending| this.on_reply(cx, pending, from, reply));
             }
             return EpochMismatch::ReplicaAhead(Box::new(config.clone()));
@@ -542,7 +542,7 @@ impl Coordinator {
         if self.widen_local_read(cx, pending) || self.hedge(cx, pending) {
             return;
         }
-        pending.unanswered().for_each(|node| cx.shared.reachability.mark_slow(node));
+        pending.unanswered().for_each(|node| cx.shared.health.on_overdue(node));
         pending.was_resent = true;
         match &pending.phase {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),

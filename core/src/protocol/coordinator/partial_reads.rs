@@ -62,7 +62,7 @@ impl PartialReads {
         if node == cx.shared.me {
             return Some(0);
         }
-        if cx.shared.reachability.suspicion(node) > 0 || is_remote(cx, node) {
+        if cx.shared.health.suspicion(node) > 0 || is_remote(cx, node) {
             return None;
         }
 

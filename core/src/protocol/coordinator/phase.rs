@@ -81,8 +81,6 @@ impl Coordinator {
     /// Handles a lost connection, which also loses any responses in transit. Requests that depend on the peer stop
     /// waiting for it.
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
-        cx.shared.link_queues.on_peer_lost(peer);
-
         let is_waiting = |pending: &PendingRequest| pending.unanswered().any(|node| node == peer);
         self.with_requests(is_waiting, |this, pending| this.on_target_lost(cx, pending));
     }

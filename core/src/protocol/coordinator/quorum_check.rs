@@ -7,10 +7,6 @@ use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::PartitionRef;
 use crate::types::keyspace::Need;
-use crate::types::time::Duration;
-
-/// How long an answer to a heartbeat outweighs the failure detector. The transport delivers about one per second.
-const ANSWER_TTL: Duration = Duration::from_secs(5);
 
 /// Checks that enough replicas are in sync, are reachable and have space for a request to be worth sending.
 pub(super) fn check_replicas(
@@ -26,7 +22,7 @@ pub(super) fn check_replicas(
     }
 
     let partition = PartitionRef::new(admitted.group, admitted.partition);
-    let NodeState { cluster, reachability, one_way_peers, heartbeat_answers, accepted_peers, me, .. } = &mut *cx.shared;
+    let NodeState { cluster, health, accepted_peers, me, .. } = &mut *cx.shared;
     let replicas = cluster.replicas(partition.group, partition.id);
     if let Need::Replicas(need) = need
         && !replicas.can_reach_quorum_by_size(|size| scaling.needed(need, size))
@@ -42,13 +38,10 @@ pub(super) fn check_replicas(
             .scaled_tally(partition, (need, scaling), *me, is_read)
             .expect("admission has checked that the level is possible")
     };
-    let has_answered = |peer| heartbeat_answers.get(&peer).is_some_and(|at| cx.now.monotonic < *at + ANSWER_TTL);
-    let is_connected = |peer| has_answered(peer) && accepted_peers.contains_key(&peer) && !one_way_peers.contains(peer);
-    let reachable = match caller {
-        Caller::Client(_) => reachability.check_quorum_reachable(partition, tally, is_connected, cx.now.monotonic),
-        // As a probe, a forwarded write would end indeterminate. Once it is declined, another replica can take it.
-        Caller::Node { .. } => reachability.check_quorum_connected(tally(), is_connected, &one_way_peers.disconnected),
-    };
+    // As a probe, a forwarded write would end indeterminate. Once it is declined, another replica can take it.
+    let may_probe = matches!(caller, Caller::Client(_));
+    let is_accepted = |peer| accepted_peers.contains_key(&peer);
+    let reachable = health.check_quorum((partition, may_probe), tally, is_accepted, cx.now.monotonic);
     if let Err((have, required)) = reachable
         && !(admitted.is_sloppy && sloppy::is_quorum_reachable(cx, partition, (need, scaling), is_read))
     {

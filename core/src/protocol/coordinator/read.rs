@@ -36,7 +36,7 @@ impl Coordinator {
         let tally = Self::new_tally(cx, pending);
         let spares = self.partial_reads.choose_spares(cx, pending, &tally);
         let asked = || tally.unanswered_among(!spares).map(|target| target.node);
-        let distance = |node: &NodeId| (!cx.shared.reachability.is_reachable(*node), is_remote(cx, *node));
+        let distance = |node: &NodeId| (!cx.shared.health.is_reachable(*node), is_remote(cx, *node));
         let nearest = asked().find(|node| *node == cx.shared.me).or_else(|| asked().min_by_key(distance));
         let value_source = nearest.filter(|_| tally.targets().len() > 1);
 

@@ -155,7 +155,7 @@ impl Coordinator {
             return self.acknowledge_removal(cx, pending, Outcome::Stored);
         }
 
-        let expects_vote = tally.unanswered().any(|target| cx.shared.reachability.is_reachable(target.node));
+        let expects_vote = tally.unanswered().any(|target| cx.shared.health.is_reachable(target.node));
         if removal.is_exact && may_wait && expects_vote && removal.candidates(now).next().is_some() {
             return sometimes!(cx, "removal: a quorum does not decide the vote");
         }

@@ -2,14 +2,14 @@
 //!
 //! `resend_interval` is the minimum. A distant node gets two round trips, and a node in another region also the time
 //! that a thin link needs for the value. A copy that is sent earlier only queues behind the first. For the same
-//! reason, a timer passes over a node whose copy still waits behind other values (`state/link_queues.rs`).
+//! reason, a timer passes over a node whose copy still waits behind other values (`state/health/link_queues.rs`).
 
 use super::Coordinator;
 use super::pending::{PendingRequest, Phase, Query};
 use super::queued_values::is_remote;
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
-use crate::state::round_trips::remote_transfer_time;
+use crate::state::health::round_trips::remote_transfer_time;
 use crate::types::id::NodeId;
 use crate::types::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ impl Coordinator {
         let mut resend_at = cx.instant() + pending.resend_interval(cx);
 
         // A value that was passed over must not wait for another whole transfer.
-        if let Some(overdue_at) = cx.shared.link_queues.awaiting(pending.request, cx.instant()).map(|(_, at)| at).max()
+        if let Some(overdue_at) = cx.shared.health.awaiting_value(pending.request, cx.instant()).map(|(_, at)| at).max()
         {
             resend_at = overdue_at.clamp(cx.instant() + cx.shared.config.resend_interval, resend_at);
         }
@@ -71,14 +71,14 @@ pub(super) fn reply_timeout(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId
 
     let timeout = |node: NodeId| {
         let transfer = if is_remote(cx, node) { remote_transfer_time(bytes) } else { Duration::ZERO };
-        cx.shared.round_trips.timeout(node, Duration::ZERO) + transfer
+        cx.shared.health.reply_timeout(node, Duration::ZERO) + transfer
     };
     // A slow link must not delay the resends to the other nodes, or the fallbacks.
-    let is_awaited = |node: &NodeId| cx.shared.reachability.is_reachable(*node) && !cx.shared.is_link_slow(*node);
+    let is_awaited = |node: &NodeId| cx.shared.health.is_reachable(*node) && !cx.shared.is_link_slow(*node);
     nodes.filter(is_awaited).map(timeout).fold(minimum, Duration::max)
 }
 
 /// Returns whether any peer may need longer than `resend_interval`.
 fn has_distant_peers(cx: &Context<'_>) -> bool {
-    cx.shared.cluster.has_regions() || cx.shared.round_trips.longest().times(2) > cx.shared.config.resend_interval
+    cx.shared.cluster.has_regions() || cx.shared.health.longest_round_trip().times(2) > cx.shared.config.resend_interval
 }

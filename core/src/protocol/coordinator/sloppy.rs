@@ -27,7 +27,7 @@ fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, d
     let cluster = &cx.shared.cluster;
     let me = cx.shared.me;
     let mut candidates = cluster.fallbacks(partition.group, partition.id);
-    candidates.retain(|&node| cx.shared.reachability.is_reachable(node));
+    candidates.retain(|&node| cx.shared.health.is_reachable(node));
     let mut is_any_added = false;
     for &replica in down {
         if cluster.has_regions() {
@@ -49,7 +49,7 @@ fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, d
 fn unreachable_replicas(cx: &Context<'_>, tally: &Tally) -> Vec<NodeId> {
     tally
         .missing()
-        .filter(|&replica| tally.counts_toward_quorum(replica) && !cx.shared.reachability.is_reachable(replica))
+        .filter(|&replica| tally.counts_toward_quorum(replica) && !cx.shared.health.is_reachable(replica))
         .collect()
 }
 
@@ -63,7 +63,7 @@ pub(super) fn is_quorum_reachable(
     let Some(mut tally) = cx.shared.cluster.scaled_tally(partition, need, cx.shared.me, is_read) else { return false };
     let down = unreachable_replicas(cx, &tally);
     add_fallbacks(cx, partition, &mut tally, &down);
-    let is_reachable = |target: &crate::cluster::quorum::Target| cx.shared.reachability.is_reachable(target.node);
+    let is_reachable = |target: &crate::cluster::quorum::Target| cx.shared.health.is_reachable(target.node);
     tally.is_met_by(tally.targets().iter().filter(|target| is_reachable(target)).map(|target| target.node))
 }
 
@@ -78,13 +78,13 @@ pub(super) fn fallbacks_if_isolated(
     pending: &PendingRequest,
 ) -> impl Iterator<Item = NodeId> + use<> {
     let cluster = &cx.shared.cluster;
-    let reachability = &cx.shared.reachability;
+    let health = &cx.shared.health;
     let local_region = cluster.region(cx.shared.me);
     let is_relevant = |node: NodeId| !pending.need.is_local() || cluster.region(node) == local_region;
     let mut replicas = cluster.replicas(pending.group, pending.partition).replicas();
     let is_usable = |node: NodeId| {
         let is_late = cx.shared.is_link_slow(node) && cx.shared.is_link_too_slow(node);
-        reachability.is_reachable(node) && !cx.shared.faulty_disks.contains(node) && !is_late
+        health.is_reachable(node) && !cx.shared.health.has_faulty_disk(node) && !is_late
     };
     let is_isolated =
         pending.is_sloppy && !replicas.any(|replica| is_relevant(replica.node) && is_usable(replica.node));
@@ -94,7 +94,7 @@ pub(super) fn fallbacks_if_isolated(
 
 /// Adds fallbacks at the start of a phase if too few replicas are reachable.
 pub(super) fn add_initial_fallbacks(cx: &mut Context<'_>, pending: &PendingRequest, tally: &mut Tally) {
-    if tally.is_met_by(tally.missing().filter(|&replica| cx.shared.reachability.is_reachable(replica))) {
+    if tally.is_met_by(tally.missing().filter(|&replica| cx.shared.health.is_reachable(replica))) {
         return;
     }
     let down = unreachable_replicas(cx, tally);
@@ -105,7 +105,7 @@ pub(super) fn add_initial_fallbacks(cx: &mut Context<'_>, pending: &PendingReque
 /// Adds fallbacks after a connection was lost during a phase, if too few targets remain. Returns true if any was added.
 pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
     let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
-    let is_reachable = |node: &NodeId| cx.shared.reachability.is_reachable(*node);
+    let is_reachable = |node: &NodeId| cx.shared.health.is_reachable(*node);
     if !pending.is_sloppy || tally.is_met_by(tally.targets().iter().map(|target| target.node).filter(is_reachable)) {
         return false;
     }
@@ -127,7 +127,7 @@ impl Coordinator {
         // There may be too few fallbacks for all, so the replicas that may only be late come last.
         unanswered.sort_by_key(|&replica| {
             let has_refused = tally.unanswered().all(|target| target.node != replica);
-            !has_refused && !cx.shared.is_degraded(replica) && cx.shared.reachability.is_reachable(replica)
+            !has_refused && !cx.shared.is_degraded(replica) && cx.shared.health.is_reachable(replica)
         });
         let is_any_added = is_sloppy && add_fallbacks(cx, partition, tally, &unanswered);
         sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");

@@ -30,7 +30,7 @@ impl Coordinator {
     /// Chooses a version above `floor` and the GC floor, or waits for a timestamp lease that covers one or for the end of
     /// the restart hold.
     pub(super) fn choose_version(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, floor: Version) {
-        if cx.shared.has_faulty_disk() && self.avoid_faulty_disk(cx, pending) {
+        if cx.shared.health.is_own_disk_faulty() && self.avoid_faulty_disk(cx, pending) {
             return;
         }
         let RequestKind::Write(Write { versions, .. }) = pending.kind else {

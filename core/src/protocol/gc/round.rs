@@ -9,7 +9,7 @@ use crate::cluster::{Change, Fence, ReplicaSlot};
 use crate::io::message::Body;
 use crate::io::message::gc::{Action, GcMessage, Request};
 use crate::state::context::{Context, NodeState};
-use crate::state::round_trips::remote_transfer_time;
+use crate::state::health::round_trips::remote_transfer_time;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, NodeId, PartitionRef, RequestId};
 use crate::types::limits::Limit;
@@ -145,7 +145,7 @@ impl Rounds {
             return None;
         };
         let resend = cx.shared.config.resend_interval;
-        let replies = attempt.awaited.iter().map(|node| cx.shared.round_trips.timeout(*node, resend));
+        let replies = attempt.awaited.iter().map(|node| cx.shared.health.reply_timeout(*node, resend));
         self.wake_at = Some(now + replies.fold(resend, Duration::max) + page_allowance(cx, &self.partitions, task));
         match task {
             Task::Ask(partition, question) => {
@@ -221,7 +221,7 @@ impl Rounds {
             };
             let pace = if self.partitions.values().any(is_large) { pace } else { Pace::Full };
             // Nobody works while the messages cross regions.
-            let transit = if cx.shared.is_in_region(from) { Duration::ZERO } else { cx.shared.round_trips.to(from) };
+            let transit = if cx.shared.is_in_region(from) { Duration::ZERO } else { cx.shared.health.round_trip(from) };
             self.wake_at = Some(pace.end_of_pause(cx, attempt.started_at + transit));
         }
     }

@@ -221,8 +221,7 @@ pub(super) fn is_sloppy(shared: &NodeState, PartitionRef { group, .. }: Partitio
 /// Returns the members that a round of this partition needs, but that are unreachable or not in sync.
 pub(super) fn obstacles(shared: &NodeState, partition: PartitionRef) -> Vec<NodeId> {
     let replicas = shared.cluster.replicas(partition.group, partition.id);
-    let is_obstacle =
-        |node: &NodeId| !shared.reachability.is_reachable(*node) || replicas.pending_transfer(*node).is_some();
+    let is_obstacle = |node: &NodeId| !shared.health.is_reachable(*node) || replicas.pending_transfer(*node).is_some();
     match is_sloppy(shared, partition) {
         true => shared.cluster.members().map(|member| member.id).filter(is_obstacle).collect(),
         false => replicas.replicas().map(|slot| slot.node).filter(is_obstacle).collect(),

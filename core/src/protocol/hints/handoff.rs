@@ -181,7 +181,7 @@ impl Hints {
     /// replicates are deleted without waiting for a grant.
     pub(super) fn start_handoff(&mut self, cx: &mut Context<'_>, replica: NodeId) {
         self.handoffs.insert(replica, Handoff { last_progress: cx.instant(), ..Handoff::default() });
-        if cx.shared.cluster.is_member(replica) && cx.shared.reachability.is_reachable(replica) {
+        if cx.shared.cluster.is_member(replica) && cx.shared.health.is_reachable(replica) {
             cx.send(replica, Body::Hint(HintMessage::Offer));
         }
         self.advance_handoff(cx, replica);

@@ -105,7 +105,7 @@ impl Hints {
 /// Returns whether a transfer has waited so long for its turn that another source may have sent the partition since
 /// the leaves were compared. If so, forgets the time of that comparison.
 pub(super) fn take_outdated_comparison(cx: &Context<'_>, transfer: &mut PartitionTransfer) -> bool {
-    let age_max = cx.shared.round_trips.timeout(transfer.target.replica, cx.shared.config.resend_interval);
+    let age_max = cx.shared.health.reply_timeout(transfer.target.replica, cx.shared.config.resend_interval);
     transfer.compared_at.take_if(|at| cx.instant() > *at + age_max).is_some()
 }
 

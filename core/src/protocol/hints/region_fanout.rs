@@ -88,7 +88,7 @@ impl FanoutTracker {
         let cluster = &cx.shared.cluster;
         let replicas = cluster.replicas(target.group, target.partition);
         to.retain(|&replica| {
-            let is_available = replicas.replica_on(replica).is_some() && cx.shared.reachability.is_reachable(replica);
+            let is_available = replicas.replica_on(replica).is_some() && cx.shared.health.is_reachable(replica);
             is_available
                 && backlogs.contains_key(&HintTarget { replica, ..target })
                 && cluster.region(replica) == cluster.region(target.replica)

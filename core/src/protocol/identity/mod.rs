@@ -342,7 +342,7 @@ impl Identity {
         }
         let is_majority = cx.shared.cluster.is_member_majority(self.accepted_by.iter().copied().chain([cx.shared.me]));
         let have_all_replied =
-            self.peers(cx).all(|peer| self.accepted_by.contains(&peer) || !cx.shared.reachability.is_reachable(peer));
+            self.peers(cx).all(|peer| self.accepted_by.contains(&peer) || !cx.shared.health.is_reachable(peer));
         let is_write_pending = self
             .pending
             .values()
@@ -401,7 +401,7 @@ impl Identity {
     pub(crate) fn catch_up_source(&self, cx: &Context<'_>) -> Option<(NodeId, Epoch)> {
         let (epoch, source) = self.most_advanced_peer;
         let is_behind = self.status == IdentityStatus::Returning && epoch > cx.shared.cluster.epoch();
-        let timeouts = if cx.shared.reachability.is_reachable(source) { CATCH_UP_REQUEST_TIMEOUTS } else { 0 };
+        let timeouts = if cx.shared.health.is_reachable(source) { CATCH_UP_REQUEST_TIMEOUTS } else { 0 };
         let until =
             self.wait_for_all_until + Duration::from_micros(timeouts * cx.shared.config.request_timeout.as_micros());
         let is_within_deadline = cx.instant() < until;
@@ -598,7 +598,7 @@ impl Identity {
             IdentityMessage::AskIn { .. } => {}
             IdentityMessage::Known { boot, nonce } if is_this_boot(boot, nonce) => {
                 self.most_advanced_peer = self.most_advanced_peer.max((epoch, from));
-                cx.shared.one_way_peers.rejecting.remove(&from);
+                cx.shared.health.on_accepted_by(from);
                 let is_new = self.accepted_by.insert(from);
                 sometimes!(cx, !is_new, "identity: duplicate acceptance from a peer");
                 self.complete_bootstrap(cx);
@@ -618,7 +618,7 @@ impl Identity {
                 self.fence(cx, FenceReason::Refused { by: from, reason });
             }
             IdentityMessage::Stranger { boot: about } if about == boot => {
-                cx.shared.one_way_peers.rejecting.insert(from);
+                cx.shared.health.on_rejected_by(from);
                 let had_accepted = self.accepted_by.remove(&from);
                 sometimes!(cx, had_accepted, "identity: peer that accepted this boot has forgotten it");
                 self.introduce_to(cx, from);

@@ -337,8 +337,7 @@ impl Identity {
         if before == Some((incarnation, boot)) {
             return;
         }
-        cx.shared.faulty_disks.on_restarted(peer);
-        cx.shared.broken_disks.on_alive(peer);
+        cx.shared.health.on_restarted(peer);
         if before.is_some() {
             // The peer has restarted, so it has forgotten that it accepted this node.
             sometimes!(cx, "identity: accepted peer has restarted");

@@ -61,7 +61,7 @@ impl BalanceCheck {
         let members = cluster.members().map(|member| member.id);
         let impaired = Impaired {
             abandoned: cx.abandoned_members().collect(),
-            full: cx.shared.full_disks.members().collect(),
+            full: cx.shared.health.full_disks().collect(),
             slow: members.filter(|node| cx.shared.is_degraded(*node) && is_up(*node)).collect(),
         };
         let change = cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &impaired);

@@ -300,9 +300,8 @@ impl Raft {
         let is_voter = cx.shared.cluster.voters().iter().any(|voter| voter.node == node);
         let is_recent = |progress: &Progress| progress.has_responded && now < progress.last_contact + timeout;
         let is_responsive = !is_voter || voters.get(&node).is_some_and(is_recent);
-        let (accepted, reachability) = (&cx.shared.accepted_peers, &cx.shared.reachability);
-        let is_healthy = reachability.is_healthy(node) && !cx.shared.broken_disks.contains(node);
-        node == cx.shared.me || accepted.contains_key(&node) && is_healthy && is_responsive
+        node == cx.shared.me
+            || cx.shared.accepted_peers.contains_key(&node) && cx.shared.health.can_vote(node) && is_responsive
     }
 
     /// Returns whether a member is up and, if it is a voter, has the latest entry. A voter that has just crashed still

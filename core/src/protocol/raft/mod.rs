@@ -156,8 +156,7 @@ impl Raft {
         }
         let known = cx.shared.cluster.epoch();
         // The heartbeats of a leader that gets nothing from this node keep it a follower, so it must try other voters.
-        let is_one_way =
-            |leader| cx.shared.reachability.is_reachable(leader) && cx.shared.one_way_peers.contains(leader);
+        let is_one_way = |leader| cx.shared.health.is_reachable(leader) && cx.shared.health.is_deaf(leader);
         match self.known_leader().filter(|leader| !is_one_way(*leader)) {
             _ if matches!(change, Change::Alone(_)) => self.force_recovery(cx, change),
             _ if matches!(self.role, Role::Leader(_)) => self.append_proposal(cx, known, change),
@@ -200,8 +199,7 @@ impl Raft {
     fn random_voter(&self, cx: &mut Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         let voters = cx.shared.cluster.voters().iter().map(|voter| voter.node);
-        let reachable: Vec<NodeId> =
-            voters.filter(|&node| node != me && cx.shared.reachability.is_reachable(node)).collect();
+        let reachable: Vec<NodeId> = voters.filter(|&node| node != me && cx.shared.health.is_reachable(node)).collect();
         let at = cx.random_u64().checked_rem(reachable.len() as u64)?;
         Some(reachable[at as usize])
     }

@@ -24,10 +24,8 @@ impl Raft {
     /// Returns whether this node's disk is faulty, and a majority of the voters has better ones.
     pub(super) fn should_yield(&self, cx: &Context<'_>) -> bool {
         let shared = &*cx.shared;
-        let is_better = |node| {
-            node != shared.me && shared.reachability.is_healthy(node) && shared.faulty_disks.is_better_than_local(node)
-        };
-        shared.has_faulty_disk() && self.is_majority(shared, is_better)
+        let is_better = |node| node != shared.me && shared.health.is_up(node) && shared.health.has_better_disk(node);
+        shared.health.is_own_disk_faulty() && self.is_majority(shared, is_better)
     }
 
     /// Returns whether a message is from a leader or candidate behind a slow link, and the other voters can do without it.
@@ -35,8 +33,8 @@ impl Raft {
         use ConfigLogMessage::{Append, Heartbeat, RequestVote};
         let shared = &*cx.shared;
         let is_fast = |node| {
-            let is_known = shared.accepted_peers.contains_key(&node) && shared.reachability.is_healthy(node);
-            (node == shared.me || is_known) && !shared.is_degraded(node) && !shared.broken_disks.contains(node)
+            let is_known = shared.accepted_peers.contains_key(&node) && shared.health.is_up(node);
+            (node == shared.me || is_known) && !shared.is_degraded(node) && shared.health.can_store(node)
         };
         let is_ignored = shared.is_link_slow(from)
             && matches!(message, Append { .. } | Heartbeat { .. } | RequestVote { .. })
@@ -48,7 +46,7 @@ impl Raft {
     /// Returns the time that slow disks and links add to an election. A slow voter that is not needed adds none.
     pub(super) fn election_delay(&self, cx: &Context<'_>) -> Duration {
         let shared = &*cx.shared;
-        let can_vote = |node: &NodeId| shared.reachability.is_healthy(*node) && !shared.broken_disks.contains(*node);
+        let can_vote = |node: &NodeId| shared.health.can_vote(*node);
         let voters = self.voters(shared);
         let mut delays: Vec<Duration> =
             voters.iter().map(|voter| voter.node).filter(can_vote).map(|node| reply_delay(shared, node)).collect();
@@ -66,7 +64,7 @@ impl Raft {
         // The answer promises not to vote for a while, so it must not overtake a vote.
         let has_vote =
             || self.deferred.iter().any(|(_, it)| matches!(it, ConfigLogMessage::Vote { is_given: true, .. }));
-        if !is_held_up || has_vote() || cx.shared.has_faulty_disk() && cx.shared.has_broken_disk() {
+        if !is_held_up || has_vote() || cx.shared.health.is_own_disk_faulty() && cx.shared.health.is_own_disk_broken() {
             return false;
         }
         sometimes!(cx, "follower: the leader is answered during a slow write");
@@ -77,13 +75,13 @@ impl Raft {
 
 /// Returns how much later than a fast voter a slow one may answer a new candidate or leader.
 pub(super) fn reply_delay(shared: &NodeState, voter: NodeId) -> Duration {
-    if shared.broken_disks.contains(voter) {
+    if !shared.health.can_store(voter) {
         return Duration::ZERO;
     }
-    shared.long_round_trip(voter) + shared.faulty_disks.slow_write_time(voter).times(WRITES_PER_ELECTION)
+    shared.long_round_trip(voter) + shared.health.slow_write_time(voter).times(WRITES_PER_ELECTION)
 }
 
 fn slow_write_time(cx: &Context<'_>) -> Option<Duration> {
-    let time = cx.shared.write_times.estimate(cx.instant());
+    let time = cx.shared.health.write_time(cx.instant());
     (time.times(SLOW_WRITE_DIVISOR) >= cx.shared.config.election_timeout).then_some(time)
 }

@@ -201,7 +201,7 @@ impl Scan {
         let (recipients, resend) = (self.recipients(cx, self.round.sends), cx.shared.config.resend_interval);
         recipients.iter().for_each(|node| cx.send(*node, request.clone()));
         let reply_time =
-            recipients.iter().map(|node| cx.shared.round_trips.timeout(*node, resend)).fold(resend, Duration::max);
+            recipients.iter().map(|node| cx.shared.health.reply_timeout(*node, resend)).fold(resend, Duration::max);
         let interval = reply_time.as_micros() << self.round.sends.min(BACKOFF_STEPS);
         self.resend_at = cx.instant() + Duration::from_micros(interval);
         self.round.sends += 1;
@@ -223,9 +223,9 @@ impl Scan {
         let (me, cluster, tallies) = (cx.shared.me, &cx.shared.cluster, &self.round.tallies);
         if tallies.is_empty() {
             let mut serving = cluster.replicas(self.query.cursor.group, self.query.cursor.partition).chain().serving;
-            serving.retain(|node| *node == me || cx.shared.reachability.is_reachable(*node));
+            serving.retain(|node| *node == me || cx.shared.health.is_reachable(*node));
             serving.sort_by_key(|node| {
-                (*node != me, cx.shared.reachability.suspicion(*node), cluster.region(*node) != cluster.region(me))
+                (*node != me, cx.shared.health.suspicion(*node), cluster.region(*node) != cluster.region(me))
             });
             return serving.get(send as usize % serving.len().max(1)).copied().into_iter().collect();
         }

@@ -314,11 +314,10 @@ impl Stream {
 
 /// Returns the reachable in-sync replicas; only those of this node's region, if it has any, and the fast ones among those.
 fn sources(shared: &NodeState, PartitionRef { group, id: partition }: PartitionRef) -> Vec<NodeId> {
-    let NodeState { cluster, reachability, me, .. } = shared;
+    let NodeState { cluster, health, me, .. } = shared;
     let in_sync = cluster.replicas(group, partition).old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
     // A member with a broken disk cannot store the epoch of the move.
-    let mut sources: Vec<NodeId> =
-        in_sync.filter(|node| reachability.is_reachable(*node) && !shared.broken_disks.contains(*node)).collect();
+    let mut sources: Vec<NodeId> = in_sync.filter(|node| health.can_serve(*node)).collect();
     let rank = |node: &NodeId| (cluster.region(*node) != cluster.region(*me), shared.is_degraded(*node));
     let best = sources.iter().map(rank).min();
     sources.retain(|node| Some(rank(node)) == best);
@@ -326,9 +325,9 @@ fn sources(shared: &NodeState, PartitionRef { group, id: partition }: PartitionR
 }
 
 /// Returns whether a replica is reachable that is in sync only for its region. It serves a rebuild, but no stream.
-fn has_regional_source(NodeState { cluster, reachability, me, .. }: &NodeState, partition: PartitionRef) -> bool {
+fn has_regional_source(NodeState { cluster, health, me, .. }: &NodeState, partition: PartitionRef) -> bool {
     let mut others = cluster.replicas(partition.group, partition.id).replicas().map(|slot| slot.node);
-    others.any(|node| node != *me && reachability.is_reachable(node) && cluster.is_in_sync_for_region(partition, node))
+    others.any(|node| node != *me && health.is_reachable(node) && cluster.is_in_sync_for_region(partition, node))
 }
 
 fn cursor_row(PartitionRef { group, id: partition }: PartitionRef) -> Row {

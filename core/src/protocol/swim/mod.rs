@@ -173,7 +173,7 @@ impl Membership {
         let me = cx.shared.me;
         loop {
             let is_lost = |node: &NodeId| {
-                !cx.shared.reachability.is_reachable(*node) && self.rumours.get(*node).presence == MemberState::Alive
+                !cx.shared.health.is_reachable(*node) && self.rumours.get(*node).presence == MemberState::Alive
             };
             let lost = self.probe_order.iter().rposition(is_lost);
 
@@ -326,8 +326,7 @@ impl Membership {
         match presence {
             MemberState::Alive if before == MemberState::Alive => {}
             MemberState::Alive => {
-                cx.shared.reachability.on_member_state(of, false);
-                cx.shared.outages.on_alive(of);
+                cx.shared.health.on_declared_alive(of);
                 cx.notice(MembershipNotice::Alive { node: of });
             }
             MemberState::Suspect => {
@@ -336,8 +335,7 @@ impl Membership {
                 self.expire_suspects(cx);
             }
             MemberState::Down => {
-                cx.shared.reachability.on_member_state(of, true);
-                cx.shared.outages.on_down(of, cx.instant());
+                cx.shared.health.on_declared_down(of, cx.now.monotonic);
                 cx.notice(MembershipNotice::Down { node: of });
             }
         }
@@ -402,8 +400,7 @@ impl Membership {
 /// Returns up to `count` random reachable members, excluding this node and `except`.
 fn random_members(cx: &mut Context<'_>, count: usize, except: Option<NodeId>) -> Vec<NodeId> {
     let me = cx.shared.me;
-    let is_candidate =
-        |node: &NodeId| *node != me && Some(*node) != except && cx.shared.reachability.is_reachable(*node);
+    let is_candidate = |node: &NodeId| *node != me && Some(*node) != except && cx.shared.health.is_reachable(*node);
     let mut others: Vec<NodeId> = cx.shared.cluster.members().map(|member| member.id).filter(is_candidate).collect();
     let mut chosen = Vec::new();
     while chosen.len() < count && !others.is_empty() {

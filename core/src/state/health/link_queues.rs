@@ -6,7 +6,7 @@
 //!
 //! State: the latest large values of each link. They are forgotten when its connection is lost.
 
-use crate::state::round_trips::remote_transfer_time;
+use crate::state::health::round_trips::remote_transfer_time;
 use crate::types::id::{NodeId, RequestId};
 use crate::types::limits::{Limit, Limits};
 use crate::types::time::{Duration, Instant};
@@ -46,7 +46,7 @@ pub(crate) struct Timing {
 }
 
 impl LinkQueues {
-    pub(crate) fn on_sent(&mut self, peer: NodeId, request: RequestId, bytes: usize, timing: Timing, limits: &Limits) {
+    pub(super) fn on_sent(&mut self, peer: NodeId, request: RequestId, bytes: usize, timing: Timing, limits: &Limits) {
         let queue = self.0.entry(peer).or_default();
         while queue.values.front().is_some_and(|it| it.overdue_at <= timing.now)
             || limits.is_reached(Limit::QueuedValues, queue.values.len())
@@ -63,7 +63,7 @@ impl LinkQueues {
     }
 
     /// Records a peer's reply. If it is a relay, the other replicas of its region have until `others_due_at`.
-    pub(crate) fn on_answered(&mut self, peer: NodeId, request: RequestId, others_due_at: Instant) {
+    pub(super) fn on_answered(&mut self, peer: NodeId, request: RequestId, others_due_at: Instant) {
         let Some(queue) = self.0.get_mut(&peer) else { return };
         let Some(position) = queue.values.iter().position(|value| value.counter == request.counter) else { return };
 
@@ -80,12 +80,12 @@ impl LinkQueues {
         }
     }
 
-    pub(crate) fn on_peer_lost(&mut self, peer: NodeId) {
+    pub(super) fn on_peer_lost(&mut self, peer: NodeId) {
         self.0.remove(&peer);
     }
 
     /// Returns the peers to which the value of a request may still be on its way, each with the time at which it is overdue.
-    pub(crate) fn awaiting(&self, request: RequestId, now: Instant) -> impl Iterator<Item = (NodeId, Instant)> {
+    pub(super) fn awaiting(&self, request: RequestId, now: Instant) -> impl Iterator<Item = (NodeId, Instant)> {
         let is_awaited = move |value: &&QueuedValue| value.counter == request.counter && now < value.overdue_at;
         self.0.iter().filter_map(move |(peer, queue)| Some((*peer, queue.values.iter().rfind(is_awaited)?.overdue_at)))
     }

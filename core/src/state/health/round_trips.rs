@@ -35,7 +35,7 @@ impl From<RoundTrips> for Samples {
 }
 
 impl RoundTrips {
-    pub(crate) fn on_sample(&mut self, peer: NodeId, round_trip: Duration) {
+    pub(super) fn on_sample(&mut self, peer: NodeId, round_trip: Duration) {
         let samples = self.samples.entry(peer).or_insert([round_trip; 3]);
         let was_longest = median(samples) == self.longest;
         *samples = [samples[1], samples[2], round_trip];
@@ -48,26 +48,26 @@ impl RoundTrips {
     }
 
     /// Returns the usual round trip to the most distant peer.
-    pub(crate) fn longest(&self) -> Duration {
+    pub(super) fn longest(&self) -> Duration {
         self.longest
     }
 
     /// Returns the usual round trip to a peer, or zero if none has been measured.
-    pub(crate) fn to(&self, peer: NodeId) -> Duration {
+    pub(super) fn to(&self, peer: NodeId) -> Duration {
         self.samples.get(&peer).map_or(Duration::ZERO, median)
     }
 
-    pub(crate) fn longest_sample(&self, peer: NodeId) -> Duration {
+    pub(super) fn longest_sample(&self, peer: NodeId) -> Duration {
         self.samples.get(&peer).into_iter().flatten().copied().max().unwrap_or_default()
     }
 
     /// Returns the peers whose round trip has been measured.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.samples.keys().copied()
     }
 
     /// Returns how long to wait for a peer's reply: two round trips, and at least the configured `minimum`.
-    pub(crate) fn timeout(&self, peer: NodeId, minimum: Duration) -> Duration {
+    pub(super) fn timeout(&self, peer: NodeId, minimum: Duration) -> Duration {
         let round_trip = self.to(peer);
         minimum.max(round_trip + round_trip)
     }

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct OneWayPeers {
     /// The peers that the transport has lost, and has not reported as back.
-    pub(crate) disconnected: BTreeSet<NodeId>,
+    pub(super) disconnected: BTreeSet<NodeId>,
     /// The peers that have turned a message away, and have not accepted this boot since. One with a hung disk never will.
-    pub(crate) rejecting: BTreeSet<NodeId>,
+    pub(super) rejecting: BTreeSet<NodeId>,
 }
 
 impl OneWayPeers {
-    pub(crate) fn contains(&self, peer: NodeId) -> bool {
+    pub(super) fn contains(&self, peer: NodeId) -> bool {
         self.disconnected.contains(&peer) || self.rejecting.contains(&peer)
     }
 }

@@ -16,11 +16,11 @@ pub(crate) struct WriteTimes {
 }
 
 impl WriteTimes {
-    pub(crate) fn on_issued(&mut self, token: StoreToken, now: Instant) {
+    pub(super) fn on_issued(&mut self, token: StoreToken, now: Instant) {
         self.pending.push_back((token.number, now));
     }
 
-    pub(crate) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome, now: Instant) {
+    pub(super) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome, now: Instant) {
         match (outcome, self.pending.front()) {
             (StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. }, _) => {}
             (StoreOutcome::Applied { .. }, Some(&(oldest, issued_at))) if oldest == token.number => {
@@ -37,21 +37,21 @@ impl WriteTimes {
         }
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
 
     /// Returns the age of the oldest write in flight.
-    pub(crate) fn waiting(&self, now: Instant) -> Duration {
+    pub(super) fn waiting(&self, now: Instant) -> Duration {
         self.pending.front().map_or(Duration::ZERO, |&(_, issued_at)| now.since(issued_at))
     }
 
     /// Returns the time that a write is expected to take.
-    pub(crate) fn estimate(&self, now: Instant) -> Duration {
+    pub(super) fn estimate(&self, now: Instant) -> Duration {
         self.last.max(self.waiting(now))
     }
 
-    pub(crate) fn has_completed_within(&self, period: Duration, now: Instant) -> bool {
+    pub(super) fn has_completed_within(&self, period: Duration, now: Instant) -> bool {
         now <= self.last_completed_at + period
     }
 }

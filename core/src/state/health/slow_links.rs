@@ -12,20 +12,18 @@
 //!
 //! State: none of its own. No quorum or lease depends on the result.
 
-use super::context::NodeState;
+use crate::state::context::NodeState;
 use crate::types::id::NodeId;
-use crate::types::time::{Duration, Instant};
+use crate::types::time::Duration;
 
 /// A link is slow only beside one that is this many times faster.
 const SLOW_FACTOR: u64 = 4;
-/// The transport reports an answer to its heartbeats about once per second.
-const UNANSWERED_HEARTBEATS_TIME: Duration = Duration::from_secs(3);
 
 impl NodeState {
     /// Returns whether a member's disk is faulty or its link is slow, so that others should be preferred to it.
     #[inline]
     pub(crate) fn is_degraded(&self, member: NodeId) -> bool {
-        self.faulty_disks.contains(member) || self.is_link_slow(member)
+        self.health.has_faulty_disk(member) || self.is_link_slow(member)
     }
 
     /// Returns whether the link to a peer is slow, or for this node itself, whether all of its links are.
@@ -36,37 +34,32 @@ impl NodeState {
 
     #[inline]
     pub(crate) fn may_have_slow_links(&self) -> bool {
-        self.is_share_of_timeout(self.round_trips.longest(), 4)
+        self.is_share_of_timeout(self.health.longest_round_trip(), 4)
     }
 
     /// Returns the round trip to a peer if it is too long for the fixed timeouts, and otherwise zero.
     pub(crate) fn long_round_trip(&self, peer: NodeId) -> Duration {
-        Some(self.round_trips.to(peer)).filter(|time| self.is_share_of_timeout(*time, 4)).unwrap_or_default()
+        Some(self.health.round_trip(peer)).filter(|time| self.is_share_of_timeout(*time, 4)).unwrap_or_default()
     }
 
     /// Returns whether no answer of a peer can arrive within the request timeout.
     pub(crate) fn is_link_too_slow(&self, peer: NodeId) -> bool {
-        self.round_trips.to(peer) >= self.config.request_timeout
-    }
-
-    /// Returns whether this node's messages seem not to reach a peer, even if the peer's arrive.
-    pub(crate) fn is_link_one_way(&self, peer: NodeId, now: Instant) -> bool {
-        let is_overdue = |answered_at: &Instant| now >= *answered_at + UNANSWERED_HEARTBEATS_TIME;
-        self.one_way_peers.contains(peer) || self.heartbeat_answers.get(&peer).is_some_and(is_overdue)
+        self.health.round_trip(peer) >= self.config.request_timeout
     }
 
     fn compare_link(&self, member: NodeId) -> bool {
-        let is_peer = |peer: &NodeId| self.cluster.is_member(*peer) && self.reachability.is_healthy(*peer);
-        let others = || self.round_trips.peers().filter(|peer| *peer != member).filter(is_peer);
+        let is_peer = |peer: &NodeId| self.cluster.is_member(*peer) && self.health.is_up(*peer);
+        let others = || self.health.seen.round_trips.peers().filter(|peer| *peer != member).filter(is_peer);
         if member == self.me {
             // With one peer, either end may be at fault.
             return others().nth(1).is_some()
-                && others().all(|it| self.is_share_of_timeout(self.round_trips.to(it), 2));
+                && others().all(|it| self.is_share_of_timeout(self.health.round_trip(it), 2));
         }
 
         let round_trip = self.long_round_trip(member);
         // The longest sample counts, because the medians of links that all become slow do not rise at the same moment.
-        let is_faster = |peer: NodeId| self.round_trips.longest_sample(peer).times(SLOW_FACTOR) <= round_trip;
+        let is_faster =
+            |peer: NodeId| self.health.seen.round_trips.longest_sample(peer).times(SLOW_FACTOR) <= round_trip;
         let neighbours = || others().filter(|peer| self.cluster.region(*peer) == self.cluster.region(member));
         if round_trip == Duration::ZERO || !is_peer(&member) {
             false

@@ -37,28 +37,28 @@ pub(crate) struct Reachability {
 
 impl Reachability {
     /// Records that the transport has lost contact with a member.
-    pub(crate) fn mark_unreachable(&mut self, member: NodeId) {
+    pub(super) fn mark_unreachable(&mut self, member: NodeId) {
         self.silent.insert(member);
     }
 
     /// Records that a member did not respond in time.
-    pub(crate) fn mark_slow(&mut self, member: NodeId) {
+    pub(super) fn mark_slow(&mut self, member: NodeId) {
         self.slow.insert(member);
     }
 
     /// Records a message from a member.
-    pub(crate) fn on_message(&mut self, member: NodeId, now: Instant) {
+    pub(super) fn on_message(&mut self, member: NodeId, now: Instant) {
         self.last_message_at = now;
         self.mark_reachable(member);
     }
 
     /// Returns the time of the last message from any peer. A node that receives nothing cannot tell which peers are up.
-    pub(crate) fn last_message_at(&self) -> Instant {
+    pub(super) fn last_message_at(&self) -> Instant {
         self.last_message_at
     }
 
     /// Records evidence that a member is reachable.
-    pub(crate) fn mark_reachable(&mut self, member: NodeId) {
+    pub(super) fn mark_reachable(&mut self, member: NodeId) {
         if !self.slow.is_empty() {
             self.slow.remove(&member);
         }
@@ -70,7 +70,7 @@ impl Reachability {
 
     /// Records that the failure detector has declared a member down, or alive again. A refuted suspicion changes
     /// nothing: it shows that the member runs, not that this node's link to it works.
-    pub(crate) fn on_member_state(&mut self, member: NodeId, is_down: bool) {
+    pub(super) fn on_member_state(&mut self, member: NodeId, is_down: bool) {
         if is_down {
             self.mark_unreachable(member);
             self.down.insert(member);
@@ -82,30 +82,30 @@ impl Reachability {
     }
 
     /// Returns whether a member is reachable and not declared down, as a node chosen to hold data should be.
-    pub(crate) fn is_healthy(&self, member: NodeId) -> bool {
+    pub(super) fn is_healthy(&self, member: NodeId) -> bool {
         self.is_reachable(member) && !self.down.contains(&member)
     }
 
     /// Returns the members that the failure detector has declared down.
-    pub(crate) fn down_members(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn down_members(&self) -> impl Iterator<Item = NodeId> {
         self.down.iter().copied()
     }
 
     /// Returns 0 for a responsive member, 1 for a slow one and 2 for an unreachable one. Callers that must pick a
     /// member prefer the lowest.
-    pub(crate) fn suspicion(&self, member: NodeId) -> u8 {
+    pub(super) fn suspicion(&self, member: NodeId) -> u8 {
         if !self.is_reachable(member) { 2 } else { u8::from(self.slow.contains(&member)) }
     }
 
     /// Returns whether a member is assumed to be reachable.
-    pub(crate) fn is_reachable(&self, member: NodeId) -> bool {
+    pub(super) fn is_reachable(&self, member: NodeId) -> bool {
         !self.silent.contains(&member)
     }
 
     /// Checks whether enough of a partition's replicas are reachable to send a request. If not, returns how many could
     /// respond and how many must. One request per `PROBE_INTERVAL` passes regardless, unless too many replicas have
     /// been declared down.
-    pub(crate) fn check_quorum_reachable(
+    pub(super) fn check_quorum_reachable(
         &mut self,
         partition: PartitionRef,
         tally: impl FnOnce() -> Tally,
@@ -134,7 +134,7 @@ impl Reachability {
 
     /// Like [`Self::check_quorum_reachable`], without probes. The `disconnected` members do not count, even if their
     /// messages arrive.
-    pub(crate) fn check_quorum_connected(
+    pub(super) fn check_quorum_connected(
         &self,
         mut tally: Tally,
         is_connected: impl Fn(NodeId) -> bool,

@@ -15,11 +15,11 @@ const FAULTY_FACTOR: u64 = 4;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FaultyDisks {
     /// The health of the local disk at the last check, or `None` if it had no recent write.
-    pub(crate) local: Option<DiskHealth>,
+    pub(super) local: Option<DiskHealth>,
     /// The number of checks in a row that have contradicted it.
-    pub(crate) contrary_checks: u8,
+    pub(super) contrary_checks: u8,
     /// The last report of each peer, and its time.
-    pub(crate) reports: BTreeMap<NodeId, (DiskHealth, Instant)>,
+    pub(super) reports: BTreeMap<NodeId, (DiskHealth, Instant)>,
     faulty: BTreeSet<NodeId>,
 }
 
@@ -29,52 +29,48 @@ pub(crate) fn check_interval(config: &Config) -> Duration {
 }
 
 impl FaultyDisks {
-    pub(crate) fn contains(&self, member: NodeId) -> bool {
+    pub(super) fn contains(&self, member: NodeId) -> bool {
         self.faulty.contains(&member)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.faulty.is_empty()
-    }
-
-    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.faulty.iter().copied()
     }
 
-    pub(crate) fn has_local_failed(&self) -> bool {
+    pub(super) fn has_local_failed(&self) -> bool {
         self.local == Some(DiskHealth::Failed)
     }
 
     /// Returns the members whose disk is *broken*: it has failed, or completes no write within `timeout`. Unlike a
     /// faulty disk, that needs no comparison.
-    pub(crate) fn broken(&self, me: NodeId, timeout: Duration) -> impl Iterator<Item = NodeId> {
+    pub(super) fn broken(&self, me: NodeId, timeout: Duration) -> impl Iterator<Item = NodeId> {
         let reports = self.reports.iter().map(|(peer, (health, _))| (*peer, *health));
         let all = reports.chain(self.local.map(|health| (me, health)));
         all.filter(move |(_, health)| health.is_broken(timeout)).map(|(member, _)| member)
     }
 
     /// Returns the write time of a peer that has reported a slow disk, and otherwise zero.
-    pub(crate) fn slow_write_time(&self, peer: NodeId) -> Duration {
+    pub(super) fn slow_write_time(&self, peer: NodeId) -> Duration {
         if let Some(DiskHealth::Slow(time)) = self.report_of(peer) { time } else { Duration::ZERO }
     }
 
     /// Forgets what an earlier process of a peer has reported.
-    pub(crate) fn on_restarted(&mut self, peer: NodeId) {
+    pub(super) fn on_restarted(&mut self, peer: NodeId) {
         self.reports.remove(&peer);
         self.faulty.remove(&peer);
     }
 
-    pub(crate) fn report_of(&self, peer: NodeId) -> Option<DiskHealth> {
+    pub(super) fn report_of(&self, peer: NodeId) -> Option<DiskHealth> {
         self.reports.get(&peer).map(|(health, _)| *health)
     }
 
     /// Returns whether a peer's disk is much better than the local one.
-    pub(crate) fn is_better_than_local(&self, peer: NodeId) -> bool {
+    pub(super) fn is_better_than_local(&self, peer: NodeId) -> bool {
         is_much_better(self.report_of(peer), self.local)
     }
 
     /// Decides which disks are faulty: a peer's beside the local one, and the local one beside half of the reported ones.
-    pub(crate) fn compare(&mut self, me: NodeId) {
+    pub(super) fn compare(&mut self, me: NodeId) {
         let peers = || self.reports.keys().copied();
         let is_faulty = |peer: &NodeId| {
             let report = self.report_of(*peer);

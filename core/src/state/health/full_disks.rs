@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FullDisks {
     /// The time of each member's last report. For this node, the time at which it last told the others.
-    pub(crate) reported_at: BTreeMap<NodeId, Instant>,
+    pub(super) reported_at: BTreeMap<NodeId, Instant>,
 }
 
 impl FullDisks {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.reported_at.is_empty()
     }
 
-    pub(crate) fn contains(&self, member: NodeId) -> bool {
+    pub(super) fn contains(&self, member: NodeId) -> bool {
         self.reported_at.contains_key(&member)
     }
 
-    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.reported_at.keys().copied()
     }
 }
