@@ -6,7 +6,7 @@ pub mod saved;
 use crate::cluster::availability::WriteLimits;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::FenceReason;
-use crate::io::message::Sender;
+use crate::io::message::{Sender, Slowness};
 use crate::io::storage_op::{DurableState, IdentityRecord, IdentityStage, Leases};
 use crate::io::timers::{
     ChainTimer, CleanupTimer, ConfigLogTimer, ExpiryTimer, HintTimer, IdentityTimer, LossTimer, MembershipTimer,
@@ -160,6 +160,7 @@ impl Node {
         let mut shared = NodeState {
             me: record.me,
             sender: Sender { incarnation, boot, position },
+            health: Health::new(record.me, &config, Observations::default()),
             config,
             fingerprint,
             cluster,
@@ -167,7 +168,6 @@ impl Node {
             timestamps: TimestampAllocator::recover(durable.leases),
             clock_skew: ClockSkew::default(),
             reported_trust: None,
-            health: Health::new(record.me, Observations::default()),
             lease: ReadLease::default(),
             timers: Timers::default(),
             rng: rng_stream(seed, incarnation.0, boot.0),
@@ -360,23 +360,40 @@ impl Node {
     pub fn write_limits(&self) -> WriteLimits {
         let Role::Initialized(node) = &self.role else { return WriteLimits::default() };
         let shared = &node.shared;
-        let members = shared.cluster.members().take_while(|_| shared.may_have_slow_links()).map(|member| member.id);
-        let slow_links: Vec<NodeId> = members.filter(|member| shared.is_link_slow(*member)).collect();
-        WriteLimits {
+        let mut limits = WriteLimits {
             full_disks: self.full_disks(),
-            faulty_disks: shared.health.faulty_disks().collect(),
             broken_disks: shared.health.broken_disks().collect(),
-            useless_links: slow_links.iter().copied().filter(|peer| shared.is_link_too_slow(*peer)).collect(),
-            slow_links,
             is_disk_avoided: shared.health.is_disk_avoided(),
             chain_members_min: crate::cluster::chain_members_min(&shared.cluster, shared.config.chain_members_min),
+            ..WriteLimits::default()
+        };
+        for (member, slowness) in shared.health.slow_members() {
+            match slowness {
+                Slowness::Disk => limits.faulty_disks.push(member),
+                Slowness::Link => limits.slow_links.push(member),
+                Slowness::Stalls(time) => limits.stalling.push((member, time.as_micros().div_ceil(1_000_000))),
+            }
+            limits.useless_links.extend(shared.health.is_link_useless(member).then_some(member));
         }
+        limits
     }
 
-    /// Returns whether [`Self::write_limits`] lists a faulty or broken disk.
+    /// Returns the members that this node's own requests avoid, for a slow or broken disk, a slow link or their stalls.
+    /// Unlike in [`Self::write_limits`], no majority need agree. Some may be listed twice.
     #[inline]
-    pub fn knows_faulty_disks(&self) -> bool {
-        matches!(&self.role, Role::Initialized(node) if node.shared.health.faulty_disks().chain(node.shared.health.broken_disks()).next().is_some())
+    pub fn avoided_members(&self) -> Vec<NodeId> {
+        let Role::Initialized(node) = &self.role else { return Vec::new() };
+        node.shared.health.avoided_members().collect()
+    }
+
+    /// Returns those of [`Self::avoided_members`] whose disk is broken, or much slower than this node's.
+    pub fn faulty_disks(&self) -> Vec<NodeId> {
+        let Role::Initialized(node) = &self.role else { return Vec::new() };
+        let health = &node.shared.health;
+        health
+            .avoided_members()
+            .filter(|member| health.has_faulty_disk(*member) || !health.can_store(*member))
+            .collect()
     }
 
     /// Returns the storage reads whose request has timed out. The host may fail them instead of executing them.

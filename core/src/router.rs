@@ -9,7 +9,7 @@ use crate::io::input::{Input, Request};
 use crate::io::message::scan::RowsReply;
 use crate::io::message::{
     Body, ConfigLogMessage, ConfigurationMessage, DiskMessage, ForwardMessage, HintMessage, IdentityMessage,
-    MembershipMessage, Message, ReplicaReply, ReplicaRequest, ScanMessage, Sender,
+    LinkMessage, MembershipMessage, Message, ReplicaReply, ReplicaRequest, Round, ScanMessage, Sender, Shipment,
 };
 use crate::io::storage_op::{StoreError, StoreOutcome};
 use crate::io::timers::Timer;
@@ -21,6 +21,7 @@ use crate::protocol::config_apply::{Configuration, Reconfigured};
 use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::{self, DataLoss};
 use crate::protocol::gc::Gc;
+use crate::protocol::health_reports;
 use crate::protocol::hints::{self, Hints};
 use crate::protocol::identity::{Identity, IdentityStatus};
 use crate::protocol::join_contacts::JoinContacts;
@@ -34,7 +35,6 @@ use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::value_repair::ValueRepair;
 use crate::protocol::version_gate::VersionGate;
-use crate::protocol::{disk_health, disk_space};
 use crate::state::context::{Context, NodeState, ToSelf};
 use crate::types::id::{
     EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, RequestId, StoreToken, Term,
@@ -119,12 +119,12 @@ impl Protocols {
             Input::Propose { change } => self.on_propose(cx, change),
             Input::DiskVersionRaised(version) => self.version_gate.on_disk_raised(version),
             Input::DiskFull(is_full) => {
-                disk_space::on_local_state(cx, is_full, self.identity.status() == IdentityStatus::Member);
+                health_reports::on_disk_full(cx, is_full, self.identity.status() == IdentityStatus::Member);
                 self.chain.on_disk_changed(cx);
             }
             Input::DiskFailed => {
-                disk_health::on_failed(cx, self.identity.status() == IdentityStatus::Member);
-                self.chain.on_disk_health(cx);
+                health_reports::on_disk_failed(cx, self.identity.status() == IdentityStatus::Member);
+                self.chain.on_health_changed(cx);
             }
             Input::ValueDamaged { partition, key } => self.value_repair.on_damaged(cx, partition, key),
             Input::RowsLost(lost) => {
@@ -154,7 +154,14 @@ impl Protocols {
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
                     self.coordinator.retry_waiting_writes(cx, true);
                 }
-                self.chain.on_peer_measured(cx, peer);
+                health_reports::on_observation(cx, self.identity.status() == IdentityStatus::Member);
+                self.chain.on_health_changed(cx);
+            }
+            Input::PeerQueue { peer, queue } => {
+                cx.shared.health.on_send_queue(peer, queue, cx.now.monotonic);
+                if self.identity.status() == IdentityStatus::Member {
+                    Chain::announce_queues(cx);
+                }
             }
             Input::HandOver => drop(self.config_log.transfer_leadership(cx)),
             Input::Stopping => self.identity.on_stopping(cx),
@@ -396,13 +403,12 @@ impl Protocols {
             Body::Scan(ScanMessage::Abandoned(id)) => self.on_scan_reply(cx, from, id, RowsReply::Elsewhere),
             Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
             Body::Stream(message) => self.streams.on_message(cx, from, message),
-            Body::Disk(DiskMessage::Space { is_full, health }) => {
-                cx.shared.health.on_space_report(from, is_full, cx.now.monotonic);
-                if let Some(health) = health {
-                    disk_health::on_report(cx, from, health);
-                    self.chain.on_disk_health(cx);
-                }
+            Body::Disk(DiskMessage::Space { is_full, health, accusations }) => {
+                let is_serving = self.identity.status() == IdentityStatus::Member;
+                health_reports::on_report(cx, from, (is_full, health, accusations), is_serving);
+                self.chain.on_health_changed(cx);
             }
+            Body::Link(message) => self.on_link_message(cx, from, message),
             Body::Disk(DiskMessage::Discard { of, key }) => self.chain.on_discard(cx, of, key),
             Body::Overlap(message) => {
                 if let Some(reason) = self.chain.on_overlap_message(cx, from, message) {
@@ -427,6 +433,31 @@ impl Protocols {
                     self.rebuild.on_source_done(cx, from, partition_ref, generation)
                 }
             },
+        }
+    }
+
+    /// Answers a peer's question about a value, or passes its answer to the protocol that has sent the value.
+    fn on_link_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LinkMessage) {
+        match message {
+            LinkMessage::Inquire { about, at } => {
+                let is_missing = match about {
+                    Shipment::Store(round) => !self.replica.is_writing(from, round),
+                    Shipment::Forward { request, origin } => !self.coordinator.is_coordinating(from, request, origin),
+                    Shipment::Order { of, request } => self.chain.lacks_order(cx, from, of, request),
+                    Shipment::Updates { of, up_to } => self.chain.lacks_updates(cx, from, of, up_to),
+                };
+                if is_missing {
+                    cx.send(from, Body::Link(LinkMessage::Missing { about, at }));
+                }
+            }
+            LinkMessage::Missing { about, at } => match about {
+                Shipment::Store(Round { request, .. }) | Shipment::Forward { request, .. } => {
+                    self.coordinator.on_value_missing(cx, from, request, at)
+                }
+                Shipment::Order { request, .. } => self.chain.on_order_missing(cx, request, at),
+                Shipment::Updates { of, .. } => self.chain.on_updates_missing(cx, from, of, at),
+            },
+            LinkMessage::Queues { waits } => cx.shared.health.on_queues_announced(from, waits, cx.now.monotonic),
         }
     }
 
@@ -617,10 +648,10 @@ impl Protocols {
             Timer::DiskHealth
                 if matches!(self.identity.status(), IdentityStatus::Starting | IdentityStatus::Blank(_)) => {}
             Timer::DiskHealth => {
-                if disk_health::on_timeout(cx, is_serving) {
+                if health_reports::on_timeout(cx, is_serving) {
                     self.identity.rewrite_boot(cx);
                 }
-                self.chain.on_disk_health(cx);
+                self.chain.on_health_changed(cx);
             }
             Timer::ValueRepair => self.value_repair.on_timeout(cx, is_serving),
             Timer::PrefixCheck => self.check_prefix(cx),
@@ -636,7 +667,7 @@ impl Protocols {
                 self.membership.on_timeout(cx, timer, self.identity.is_confirmed());
                 self.chain.on_member_states(cx);
                 self.identity.save_positions_if_due(cx);
-                disk_space::refresh(cx, is_serving);
+                health_reports::refresh_space(cx, is_serving);
             }
             Timer::ConfigLog(timer) => {
                 self.config_log.on_timeout(cx, timer, self.identity.is_confirmed());

@@ -48,6 +48,9 @@ pub(crate) enum WorkloadStep {
     SendQueue {
         bytes: u64,
     },
+    Uplink {
+        bytes: u64,
+    },
     ChainMembersMin(u8),
     Outage(OutagePlan),
     DownAfter(u64),
@@ -331,6 +334,7 @@ impl std::fmt::Display for WorkloadStep {
             Self::Strict(name) => write!(f, "the exemption {} is turned off", name.escape_debug()),
             Self::ClosingSockets {} => f.write_str("peers notice a crash or a reset at once"),
             Self::SendQueue { bytes } => write!(f, "a send queue overflows at {bytes} bytes"),
+            Self::Uplink { bytes } => write!(f, "each machine sends {bytes} bytes per second"),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::NewestReads { every } => write!(f, "one read in {every} sees only the newest sibling"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),

@@ -17,13 +17,15 @@ use serde::{Deserialize, Serialize};
 pub struct WriteLimits {
     /// The members that have no space for values.
     pub full_disks: Vec<NodeId>,
-    /// The members whose disk has failed, hangs, or is much slower than others.
+    /// The members whose disk is much slower than those of a majority.
     pub faulty_disks: Vec<NodeId>,
     /// The members whose disk has failed, or completes no write within the request timeout.
     pub broken_disks: Vec<NodeId>,
-    /// The members behind a slow link, which may include the node itself.
+    /// The members whose links a majority finds slow, which may include the node itself.
     pub slow_links: Vec<NodeId>,
-    /// Those of them whose round trip takes the whole request timeout.
+    /// The members that have stalled again and again, each with the seconds until it counts again if it stalls no more.
+    pub stalling: Vec<(NodeId, u64)>,
+    /// The slow members whose round trip takes the whole request timeout.
     pub useless_links: Vec<NodeId>,
     /// Whether clients should avoid the node because of its own disk.
     pub is_disk_avoided: bool,
@@ -176,9 +178,17 @@ impl WriteLimits {
         self.broken_disks.contains(&member) || self.useless_links.contains(&member)
     }
 
-    /// Returns whether a member's disk or link is slow, or worse.
+    /// Returns whether a member's disk or link is slow, it keeps stalling, or worse.
     pub fn is_degraded(&self, member: NodeId) -> bool {
-        self.faulty_disks.contains(&member) || self.slow_links.contains(&member) || self.is_unusable(member)
+        self.faulty_disks.contains(&member)
+            || self.slow_links.contains(&member)
+            || self.is_stalling(member)
+            || self.is_unusable(member)
+    }
+
+    /// Returns whether a member has stalled again and again.
+    pub fn is_stalling(&self, member: NodeId) -> bool {
+        self.stalling.iter().any(|(stalling, _)| *stalling == member)
     }
 
     fn affects(&self, member: NodeId) -> bool {
@@ -187,7 +197,8 @@ impl WriteLimits {
 
     /// Returns the limits under which slow members count as unusable.
     fn without_slow_members(&self) -> Self {
-        let mut limits = Self { useless_links: self.slow_links.clone(), ..self.clone() };
+        let mut limits = self.clone();
+        limits.useless_links.extend(self.slow_links.iter().chain(self.stalling.iter().map(|(member, _)| member)));
         limits.broken_disks.extend(self.faulty_disks.iter().filter(|member| !self.broken_disks.contains(member)));
         limits
     }

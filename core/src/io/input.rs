@@ -107,6 +107,36 @@ pub enum Input {
     RowsLost(Vec<LostRows>),
     /// The host has answered its last request, and stops once [`crate::Node::is_saving_positions`] is false.
     Stopping,
+    /// The state of a send queue that the connection does not take at once. Report it before each batch of inputs, and once
+    /// more when it is empty. Without these reports, the node takes the wait in that queue for the peer's.
+    PeerQueue {
+        /// The peer.
+        peer: NodeId,
+        /// Its queue.
+        queue: SendQueue,
+    },
+}
+
+/// The data messages that wait to be sent to one peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SendQueue {
+    /// Those of up to [`crate::io::message::Class::SMALL_BYTES_MAX`] bytes.
+    pub small: Option<Backlog>,
+    /// The larger ones.
+    pub large: Option<Backlog>,
+    /// The bytes that the connection has taken since the last report.
+    pub sent_bytes: u64,
+    /// Whether the queue is close to the size at which it drops messages.
+    pub is_full: bool,
+}
+
+/// Messages that leave a send queue in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    /// Their size.
+    pub bytes: u64,
+    /// How long the first has waited.
+    pub age: Duration,
 }
 
 // See the same limit of `Effect`.

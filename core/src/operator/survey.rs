@@ -140,7 +140,7 @@ pub struct Newcomer {
 
 impl Survey {
     /// Returns the index of the most reliable report. Prefers, in order: a node that serves, one that has its data, a
-    /// higher epoch, a node without a slow disk or link, more available partitions, a newer build and a longer uptime.
+    /// higher epoch, a node without a slow disk or link, more reachable members, more available partitions, a newer build and a longer uptime.
     pub fn best(reports: &[Self]) -> Option<usize> {
         (0..reports.len()).max_by_key(|&at| reports[at].rank())
     }
@@ -310,6 +310,8 @@ impl Survey {
             self.epoch,
             // Such a node finds its peers no worse than itself.
             node.map(|node| !node.is_disk_broken && !node.is_slow),
+            // The end of a cut link takes a member for down that serves all others.
+            self.members.iter().filter(|member| member.link == Link::Up).count(),
             Reverse(self.partitions_without_quorum),
             node.map(|node| (node.supported_version, node.uptime)),
         )

@@ -79,6 +79,10 @@ impl WriteIndex {
         is_new
     }
 
+    fn contains(&self, id: WriteId) -> bool {
+        self.by_coordinator.get(&id.from).is_some_and(|writes| writes.contains(&id))
+    }
+
     fn remove(&mut self, id: WriteId) {
         let removed = self.by_coordinator.get_mut(&id.from).and_then(|writes| writes.remove(&id));
         self.len -= usize::from(removed.is_some());
@@ -155,6 +159,11 @@ impl Replica {
                 None
             }
         }
+    }
+
+    /// Returns whether a coordinator's write waits for the disk.
+    pub(crate) fn is_writing(&self, from: NodeId, round: Round) -> bool {
+        WriteId::of(from, round).is_some_and(|id| self.writes.contains(id))
     }
 
     /// Rejects a write that this node would hold as a fallback, because the hint quota is exhausted.
@@ -238,6 +247,10 @@ impl Replica {
         let reply = match (kind, outcome) {
             (PendingKind::Query { wanted }, StoreOutcome::Found { value }) => {
                 let record = value.map(|value| value.into_record().expect("data rows hold records"));
+                let bytes = record.as_ref().filter(|_| wanted == QueryDetail::Record).map_or(0, Record::value_bytes);
+                if !cx.admits_reply(from, (round.request.counter, round.phase), bytes, deadline.since(cx.instant())) {
+                    return;
+                }
                 sometimes!(cx, record.is_none(), "replica: a read finds no record");
                 let is_deleted = record.as_ref().is_some_and(Record::is_deleted);
                 sometimes!(cx, is_deleted, "replica: a read finds a tombstone");

@@ -1,11 +1,12 @@
 //! Node state shared by all protocols, and the [`Context`] through which they access it and emit effects.
 
-use crate::cluster::{ClusterState, PartitionConfig};
+use crate::cluster::{ClusterState, ClusterVersion, PartitionConfig};
 use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
-use crate::io::message::{Body, Message, ReplicaRequest, Sender};
+use crate::io::message::{Body, LinkMessage, Message, ReplicaRequest, Sender, Shipment};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::{Timer, Timers};
 use crate::state::clock_skew::ClockSkew;
+use crate::state::health::send_queues::ReadId;
 use crate::state::health::{Health, faulty_disks};
 use crate::state::history::{History, Recoveries};
 use crate::state::lease_guard::LeaseGuard;
@@ -33,6 +34,9 @@ use alloc::vec::Vec;
 use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 use serde::{Deserialize, Serialize};
+
+/// A smaller value costs little more than the question whether it has arrived.
+const COSTLY_VALUE_BYTES_MIN: usize = 1 << 10;
 
 /// Shared state that persists between inputs. Every protocol borrows it through [`Context`].
 #[derive(Clone, Debug)]
@@ -207,6 +211,25 @@ impl Context<'_> {
         self.send_with(to, || body);
     }
 
+    /// Returns whether a value of this size is sent to a peer again only after the peer has said that it lacks it. A late
+    /// reply may have any cause, and needless copies would keep an overloaded link full.
+    pub(crate) fn inquires_first(&self, peer: NodeId, bytes: usize) -> bool {
+        bytes >= COSTLY_VALUE_BYTES_MIN && peer != self.shared.me && self.shared.cluster.version() >= ClusterVersion(4)
+    }
+
+    /// Asks a peer whether a value has arrived. The value must have left the send queue.
+    pub(crate) fn inquire(&mut self, peer: NodeId, about: Shipment) {
+        self.send(peer, Body::Link(LinkMessage::Inquire { about, at: self.instant() }));
+    }
+
+    /// Returns whether to answer a read with a value of this size. If not, the reader asks again.
+    #[inline]
+    pub(crate) fn admits_reply(&mut self, to: NodeId, read: ReadId, bytes: usize, within: Duration) -> bool {
+        let NodeState { health, config, .. } = &mut *self.shared;
+        bytes < COSTLY_VALUE_BYTES_MIN
+            || health.admits_reply((to, read), (bytes, within), &config.limits, self.now.monotonic)
+    }
+
     /// Like [`Self::send`], but builds the message in its queue. The request path uses it to save two copies.
     #[inline(always)]
     pub(crate) fn send_with(&mut self, to: NodeId, body: impl FnOnce() -> Body) {
@@ -257,7 +280,7 @@ impl Context<'_> {
         token
     }
 
-    /// Sets the timer of `protocol/disk_health.rs`, unless it is set.
+    /// Sets the timer of `protocol/health_reports.rs`, unless it is set.
     pub(crate) fn schedule_disk_check(&mut self) {
         if !self.shared.timers.is_set(Timer::DiskHealth) {
             self.shared

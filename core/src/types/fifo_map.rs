@@ -58,6 +58,10 @@ impl<K: Ord, V> FifoMap<K, V> {
         removed.map(|(_, value)| value)
     }
 
+    pub(crate) fn contains(&self, key: &K) -> bool {
+        self.find(key).is_ok() || self.rest.contains_key(key)
+    }
+
     /// Searches the queue, starting with its ends.
     fn find(&self, key: &K) -> Result<usize, usize> {
         if self.queue.front().is_some_and(|(first, _)| first == key) {

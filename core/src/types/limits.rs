@@ -24,8 +24,7 @@ crate::limit_table! {
     FullReadInterval "full-read-interval" = 31 => &[2, 3],
     /// The size of the table of future versions. Beyond it, the lowest keys are evicted.
     FutureVersionBytes "future-version-bytes" = 4 << 20 => &[1],
-    /// Values that are tracked on one link to another region. At the lowest rate, this many take longer than the default
-    /// request timeout.
+    /// Replies with a value that are tracked in one send queue. Beyond it, a resent read is answered again.
     QueuedValues "queued-values" = 512 => &[1],
     /// Keys and values in a reply to a scan or in its page, unless it has a single key.
     ScanPageBytes "scan-page-bytes" = 1 << 20 => BYTES,

@@ -72,6 +72,15 @@ impl Instant {
 }
 
 impl Duration {
+    /// Divides the duration, rounding down.
+    pub(crate) const fn divided_by(self, divisor: u64) -> Self {
+        Self(self.0 / divisor)
+    }
+
+    pub(crate) const fn saturating_sub(self, other: Self) -> Self {
+        Self(self.0.saturating_sub(other.0))
+    }
+
     /// Returns a multiple of this duration.
     pub(crate) const fn times(self, factor: u64) -> Self {
         Self::from_micros(self.as_micros() * factor)

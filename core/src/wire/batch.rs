@@ -17,9 +17,9 @@
 use super::error::{Fault, FrameError};
 use super::fields::{decode_hlc, decode_key, malformed};
 use super::format::HEADER_BYTES;
-use super::frame::{Header, Priority};
+use super::frame::Header;
 use crate::io::message::{
-    Body, Found, Message, QueryDetail, ReplicaReply, ReplicaRequest, Round, Route, Sender, TimestampRule,
+    Body, Class, Found, Message, QueryDetail, ReplicaReply, ReplicaRequest, Round, Route, Sender, TimestampRule,
 };
 use crate::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, RequestId};
 use crate::types::time::Duration;
@@ -75,7 +75,7 @@ impl Batch {
 
     /// Returns whether the batch accepts no more messages until it is finished.
     pub fn is_full(&self) -> bool {
-        self.len() + Self::MESSAGE_BYTES_MAX > Priority::SMALL_BYTES_MAX
+        self.len() + Self::MESSAGE_BYTES_MAX > Class::SMALL_BYTES_MAX
     }
 
     /// Adds a message. Returns false if the batch is full, or the message needs a frame of its own.

@@ -38,21 +38,17 @@ const CHECKSUM_OFFSET: usize = 36;
 pub enum Priority {
     /// Cluster control messages.
     Control,
-    /// Data messages of up to [`Priority::SMALL_BYTES_MAX`] bytes.
+    /// Data messages of up to [`Class::SMALL_BYTES_MAX`] bytes.
     Small,
     /// Larger data messages.
     Bulk,
 }
 
 impl Priority {
-    /// Maximum size of a small message in bytes. It takes 131 µs on a 1 Gbit/s link, which is comparable to the network
-    /// latency.
-    pub const SMALL_BYTES_MAX: usize = 16 << 10;
-
     fn of(class: Class, message_bytes: usize) -> Self {
         match class {
             Class::Control => Self::Control,
-            Class::Data if message_bytes <= Self::SMALL_BYTES_MAX => Self::Small,
+            Class::Data if message_bytes <= Class::SMALL_BYTES_MAX => Self::Small,
             Class::Data => Self::Bulk,
         }
     }

@@ -60,6 +60,7 @@ mod heartbeat;
 mod hello;
 mod hint;
 mod identity;
+mod link;
 mod membership;
 mod overlap;
 mod repair;

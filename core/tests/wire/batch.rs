@@ -17,7 +17,7 @@ fn encode_all(messages: &[Message]) -> BytesMut {
             batch.finish(CLUSTER, &mut out);
             out.extend_from_slice(&encode_to_bytes(message));
         }
-        assert!(batch.len() <= Priority::SMALL_BYTES_MAX.min(before + Batch::MESSAGE_BYTES_MAX));
+        assert!(batch.len() <= Class::SMALL_BYTES_MAX.min(before + Batch::MESSAGE_BYTES_MAX));
     }
     batch.finish(CLUSTER, &mut out);
     out

@@ -373,5 +373,5 @@ fn control_messages_have_priority_over_data() {
     assert!(Priority::Control < Priority::Small && Priority::Small < Priority::Bulk);
     assert_eq!(priority(&unknown_peer_message()), Priority::Control);
     assert_eq!(priority(&store_of(100, 0)), Priority::Small);
-    assert_eq!(priority(&store_of(Priority::SMALL_BYTES_MAX, 0)), Priority::Bulk);
+    assert_eq!(priority(&store_of(Class::SMALL_BYTES_MAX, 0)), Priority::Bulk);
 }

@@ -65,6 +65,7 @@ use outcomes::purges::PurgeOracle;
 use outcomes::quorums::QuorumIntersectionOracle;
 use outcomes::raft_safety::RaftSafetyOracle;
 use outcomes::rebuild::NewReplicaOracle;
+use outcomes::recovery::RecoveryOracle;
 use outcomes::regions::RegionOracle;
 use outcomes::repair_rate::FlowControlOracle;
 use outcomes::replies::ResponseOracle;
@@ -116,6 +117,7 @@ pub(crate) struct Oracles {
     available: AvailabilityOracle,
     service_level: Option<ServiceLevelOracle>,
     load: LoadOracle,
+    recovery: RecoveryOracle,
     pace: FlowControlOracle,
     traffic: TrafficOracle,
     detection: DetectionOracle,
@@ -239,6 +241,7 @@ impl Oracles {
             available: AvailabilityOracle::new(plan),
             service_level: ServiceLevelOracle::new(plan).filter(|_| plan.frontend.is_none()),
             load: LoadOracle::new(timeout.waiting_bytes_max),
+            recovery: RecoveryOracle::new(plan),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
             detection: DetectionOracle::new(plan),
@@ -301,6 +304,12 @@ impl Oracles {
     #[inline(never)]
     fn route(&mut self, keys: &Keys, observation: Observation<'_>, violations: &mut ViolationSink) {
         violations.checked = self.tested_by(keys, &observation);
+        if let Observation::OpEnded { op, record, .. } = observation
+            && let Some((property, result)) = self.recovery.on_op_ended(record)
+        {
+            violations.checked.insert(property);
+            violations.record(record.key as usize, op, result);
+        }
         match observation.final_records().map(|(key, held)| self.restore_records(key, held)) {
             Some(restored) => {
                 self.dispatch(keys, observation.with_final_records(&borrow_records(&restored)), violations)

@@ -304,6 +304,12 @@ properties! {
     EarlyRelay "early-relay" always or Available,
     /// A chain member that is excluded again and again waits longer before it asks to rejoin.
     RejoinBackoff "rejoin-backoff" disks or NoFlapping,
+    /// Under overload the links stay in use, and 5 s after it every request succeeds again.
+    OverloadRecovery "overload-recovery" always,
+    /// Once a member has stalled several times, the requests through other nodes no longer wait for it.
+    StallsAvoided "stalls-avoided" always,
+    /// Slow disks alone never leave a chain with one member.
+    SlowChainKeepsTwo "slow-chain-keeps-two" always,
     /// A node's refutation is not displaced by other rumours.
     RefutationFirst "refutation-first" disks or NoFlapping,
 

@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use super::network::{DeliveryOutcome, MessageId, kind_of};
+use super::network::{DeliveryOutcome, MessageId, Outgoing, kind_of};
 use crate::action::{Action, describe_fields, request_of};
 use crate::message_text;
 use crate::oracle::{Observation, SentMessage, ServiceEvent};
@@ -62,7 +62,9 @@ impl Hosts {
             }
             _ => {}
         }
-        let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, (bytes.len(), priority));
+        let outgoing =
+            Outgoing { bytes: bytes.len(), priority, lifetime: message.body.lifetime().map(|it| it.as_micros()) };
+        let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, outgoing);
         fate.first = fate.first.map(|at| at + self.network.class_delay(&name, &message.body));
         let latency = fate.first.map_or(0, |at| at - cx.now);
         if cx.oracles.has_service_level() {

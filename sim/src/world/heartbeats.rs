@@ -4,7 +4,7 @@
 //! A real host learns this from heartbeats. The simulator sends none, and inspects the other machine and the links to
 //! it directly. It does so when a process is first heard from, like a connection handshake, and then periodically.
 //! Periodic checks run only if the plan has faults or inexact clocks, so they cost nothing in other runs.
-//! A realistic run has the server's intervals, and each reading carries the true round trip.
+//! A realistic run has the server's intervals. Each reading carries the round trip of its link.
 //!
 //! A closed connection is reported as soon as its end arrives, and a new one with the next message or check.
 
@@ -118,11 +118,16 @@ impl Hosts {
         cx.schedule_at(cx.now + interval, 0, Event::CheckReachability { count: count + 1 });
     }
 
-    /// Reports the peer's wall clock to `node`. Without a true round trip, its uncertainty cycles from short to long.
     fn report_wall_clock(&mut self, cx: &mut Context, node: usize, peer: usize, count: u32) {
-        let round_trip = self.network.round_trip(node as u32, peer as u32);
-        let within = round_trip.unwrap_or(cx.plan.shape.timeouts.resend * u64::from(count % 4) / 4);
-        let within = Duration::from_micros(within);
+        static OLD: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| std::env::var("OLDRT").is_ok());
+        let round_trip = self.network.round_trip(cx.now, node as u32, peer as u32);
+        let old = *OLD && !self.network.has_connections();
+        let within = Duration::from_micros(if old {
+            cx.plan.shape.timeouts.resend * u64::from(count % 4) / 4
+        } else {
+            round_trip
+        });
+        let round_trip = if old { 0 } else { round_trip };
         let read = self.all[peer].clock.read(cx.now);
         let ahead = read.wall.as_micros() as i64 - self.all[node].clock.read(cx.now).wall.as_micros() as i64;
         let Some(link) = self.peer_link(node, peer) else { return };
@@ -133,7 +138,7 @@ impl Hosts {
             link.last_wall_clock_report = Some((cx.now, ahead));
             cx.observe(Observation::ClockRead { node: peer, at: cx.now, read });
             // The reading has travelled for half of the round trip.
-            let wall = WallTime::from_micros(read.wall.as_micros() - round_trip.unwrap_or(0) / 2);
+            let wall = WallTime::from_micros(read.wall.as_micros() - round_trip / 2);
             self.feed_input(cx, node, Input::PeerWallClock { peer: NodeId(peer as u32 + 1), within, wall });
         }
     }

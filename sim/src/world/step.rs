@@ -33,6 +33,11 @@ impl Hosts {
                 return;
             }
         }
+        while let Some((peer, queue)) = self.network.next_queue_report(cx.now, node as u32) {
+            if !self.step_node(cx, node, Input::PeerQueue { peer: NodeId(peer + 1), queue }, &mut completed) {
+                return;
+            }
+        }
         // As on a server, the disk can reject a write before the node has heard that it is full.
         let mut is_alive = self.step_node(cx, node, input, &mut completed)
             && self.unreported_disk_state(node).is_none_or(|it| self.step_node(cx, node, it, &mut completed));

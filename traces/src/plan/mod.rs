@@ -72,6 +72,8 @@ pub struct Plan {
     pub has_closing_sockets: bool,
     /// Until the faults heal, a realistic connection drops a message that finds this many bytes in its send queue.
     pub send_queue_bytes: Option<u64>,
+    /// Until the faults heal, all realistic connections of a machine share one queue, and this many bytes per second.
+    pub uplink_bandwidth: Option<u64>,
     /// If set, the data exceeds the nodes' caches: scans and most point reads take this long, and complete in any order.
     /// Otherwise they complete at once.
     pub slow_reads: Option<Latency>,
@@ -143,6 +145,7 @@ impl Plan {
             experiment: None,
             has_closing_sockets: false,
             send_queue_bytes: None,
+            uplink_bandwidth: None,
             slow_reads: None,
             read_errors_per_million: None,
             value_damage_per_million: None,

@@ -84,6 +84,7 @@ impl WorkloadStep {
             | Self::Strict(_)
             | Self::ClosingSockets {}
             | Self::SendQueue { .. }
+            | Self::Uplink { .. }
             | Self::ChainMembersMin(_)
             | Self::DefaultCounts {}
             | Self::FirstVersion(_)
@@ -168,6 +169,7 @@ impl Plan {
             experiment,
             has_closing_sockets,
             send_queue_bytes,
+            uplink_bandwidth,
             slow_reads,
             read_errors_per_million,
             value_damage_per_million,
@@ -204,6 +206,7 @@ impl Plan {
         steps.extend(experiment.clone().map(W::Experiment));
         steps.extend(has_closing_sockets.then_some(W::ClosingSockets {}));
         steps.extend(send_queue_bytes.map(|bytes| W::SendQueue { bytes }));
+        steps.extend(uplink_bandwidth.map(|bytes| W::Uplink { bytes }));
         steps.extend(slow_reads.map(W::SlowReads));
         steps.extend(read_errors_per_million.map(|per_million| W::ReadErrors { per_million }));
         steps.extend(value_damage_per_million.map(|per_million| W::ValueDamage { per_million }));
@@ -246,6 +249,7 @@ impl Plan {
             W::Experiment(value) => _ = self.experiment.get_or_insert(value),
             W::ClosingSockets {} => self.has_closing_sockets = true,
             W::SendQueue { bytes } => _ = self.send_queue_bytes.get_or_insert(bytes),
+            W::Uplink { bytes } => _ = self.uplink_bandwidth.get_or_insert(bytes),
             W::SlowReads(value) => _ = self.slow_reads.get_or_insert(value),
             W::ReadErrors { per_million } => _ = self.read_errors_per_million.get_or_insert(per_million),
             W::ValueDamage { per_million } => _ = self.value_damage_per_million.get_or_insert(per_million),

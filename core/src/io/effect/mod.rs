@@ -148,6 +148,9 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The refusal of an overloaded node, with the retry delay that it suggests.
+    pub(crate) const OVERLOADED: Self = Self::Overloaded { retry_after: Duration::from_millis(50) };
+
     /// Returns the page of a scan.
     ///
     /// # Errors

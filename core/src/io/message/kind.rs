@@ -13,6 +13,12 @@ pub enum Class {
     Data,
 }
 
+impl Class {
+    /// The size in bytes up to which a data message overtakes larger ones. It takes 131 µs on a 1 Gbit/s link, which is
+    /// comparable to the network latency.
+    pub const SMALL_BYTES_MAX: usize = 16 << 10;
+}
+
 /// Defines the kinds of one protocol, with one `number Variant "name" Class` line per message variant.
 ///
 /// A number is never reused for another message. The name appears in traces, so it stays the same when a variant is

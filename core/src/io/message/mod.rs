@@ -17,6 +17,7 @@ mod hint;
 mod hint_targets;
 mod identity;
 pub(crate) mod kind;
+mod link;
 mod membership;
 mod overlap;
 mod region;
@@ -28,13 +29,14 @@ pub mod stream;
 pub use chain::{ChainAnswer, ChainId, ChainKind, ChainMessage, JoinBase, ObservedValue};
 pub use config_log::{ConfigLogKind, ConfigLogMessage};
 pub use configuration::{ConfigurationKind, ConfigurationMessage};
-pub use disk::{DiskHealth, DiskKind, DiskMessage};
+pub use disk::{Accusation, DiskHealth, DiskKind, DiskMessage, Slowness};
 pub use forward::{ForwardKind, ForwardMessage, ForwardOutcome};
 pub use gc::{GcKind, GcMessage};
 pub use hint::{HintKind, HintMessage};
 pub use hint_targets::HintTargets;
 pub use identity::{IdentityKind, IdentityMessage, IdentityRefusal};
 pub use kind::Class;
+pub use link::{LinkKind, LinkMessage, QueueWait, Shipment};
 pub use membership::{MembershipKind, MembershipMessage};
 pub use overlap::{LinkId, OverlapKind, OverlapMessage};
 pub use region::{RegionalReply, RegionalReplyKind};
@@ -48,6 +50,7 @@ pub use stream::{StreamKind, StreamMessage};
 
 use crate::cluster::ClusterVersion;
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition};
+use crate::types::time::Duration;
 use crate::types::version::Hlc;
 use kind::protocols;
 use serde::{Deserialize, Serialize};
@@ -110,13 +113,16 @@ protocols! {
     Disk(DiskMessage, DiskKind),
     /// Overlapped syncs in a chain, and the checks of a restarted member's log: see [`OverlapMessage`].
     Overlap(OverlapMessage, OverlapKind),
+    /// Values in transit, and full send queues: see [`LinkMessage`].
+    Link(LinkMessage, LinkKind),
 }
 
 impl Body {
     /// Returns the lowest cluster version that understands this message.
     pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::ReplicaReply(ReplicaReply::Deleted { .. })
+            Self::Link(_)
+            | Self::ReplicaReply(ReplicaReply::Deleted { .. })
             | Self::Region(RegionalReply::Deleted { .. })
             | Self::Forward(ForwardMessage::Remove { .. })
             | Self::Forward(ForwardMessage::Ended { end: ForwardOutcome::NothingRemoved { .. }, .. }) => {
@@ -138,6 +144,20 @@ impl Body {
             | Self::Stream(_)
             | Self::Region(_)
             | Self::Disk(_) => ClusterVersion::OLDEST_SERVED,
+        }
+    }
+
+    /// Returns how long the sender waits for the answer, if the message belongs to a client's request. A transport should
+    /// drop one that it has not begun to send by then.
+    #[inline]
+    pub fn lifetime(&self) -> Option<Duration> {
+        match self {
+            Self::Replica(request) => (request.round().phase > 0).then(|| request.within()),
+            Self::Chain(ChainMessage::Order { within, .. })
+            | Self::Forward(ForwardMessage::Write { within, .. } | ForwardMessage::Remove { within, .. }) => {
+                Some(*within)
+            }
+            _ => None,
         }
     }
 

@@ -149,7 +149,6 @@ saved_node! {
         chain_members_min: u8 = shared.config.chain_members_min,
         straggler_deadlines: state::stragglers::StragglerDeadlines = shared.straggler_deadlines,
         one_way_peers: state::health::one_way_peers::OneWayPeers = health.one_way_peers,
-        link_queues: state::health::link_queues::LinkQueues = health.link_queues,
         damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)> = shared.damaged_values,
         last_request_at: Option<Instant> = shared.last_request_at,
         limits: crate::types::limits::Limits = shared.config.limits,
@@ -159,6 +158,9 @@ saved_node! {
         heartbeat_answers: BTreeMap<NodeId, Instant> = health.heartbeat_answers,
         value_waits: state::value_waits::ValueWaits = shared.value_waits,
         needs_served_version: bool = shared.needs_served_version,
+        send_queues: state::health::send_queues::SendQueues = health.send_queues,
+        penalties: state::health::penalties::Penalties = health.penalties,
+        verdict: state::health::verdict::Verdict = health.verdict,
     }
     {
         let config = Config {
@@ -170,17 +172,17 @@ saved_node! {
             lease: lease_length,
         };
         let seen = state::health::Observations {
-            reachability, round_trips, one_way_peers, link_queues, heartbeat_answers, outages, full_disks, write_times,
-            faulty_disks, broken_disks, is_disk_avoided,
+            reachability, round_trips, one_way_peers, send_queues, heartbeat_answers, outages, full_disks, write_times,
+            faulty_disks, broken_disks, is_disk_avoided, penalties, verdict,
         };
+        let health = state::health::Health::new(me, &config, seen);
         let mut node = InitializedNode {
             shared: NodeState {
                 me, sender, config, cluster, fingerprint, accepted_peers, timestamps, clock_skew, reported_trust,
                 lease, timers, rng, stores_issued, store_bytes_waiting, merkle, clearing, damaged_partitions,
                 next_expiry, to_self, lease_guard, recoveries, lease_renewals, restart, stream_windows,
                 unstored_chains, straggler_deadlines, damaged_values, last_request_at, value_waits,
-                needs_served_version,
-                health: state::health::Health::new(me, seen),
+                needs_served_version, health,
                 rebuilds: state::rebuilds::Rebuilds { screened, paid_at },
                 local_partitions: Default::default(),
             },

@@ -5,7 +5,8 @@
 //! differences.
 
 use crate::node::Node;
-use crate::types::id::RequestId;
+use crate::types::id::{NodeId, RequestId};
+use crate::types::time::{Duration, Instant};
 use crate::types::version::Version;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -89,7 +90,21 @@ impl<'de> Reader<'de> {
                 let _ready: Vec<(RequestId, Version)> = self.take()?;
                 Field::Missing
             }
+            ("SavedNode", "damaged_values") if !self.input.is_empty() => {
+                type QueuedValue = (u64, usize, Instant);
+                let _link_queues: Vec<(NodeId, Vec<QueuedValue>, usize)> = self.take()?;
+                Field::Saved
+            }
+            ("Chain", "rejoin_backoff") if self.release != Release::UpTo020 => {
+                let _backoffs: Vec<(NodeId, Instant, Duration)> = self.take()?;
+                Field::Missing
+            }
+            ("Flow", "is_reordering") if self.release != Release::UpTo020 => {
+                let _joined_at: Option<Instant> = self.take()?;
+                Field::Saved
+            }
             ("SavedReplica", "deletions")
+            | ("PendingRequest" | "ChainRequest", "sent_at")
             | ("PendingRequest", "was_resent")
             | ("Write", "purpose" | "is_version_final" | "sent") => Field::Missing,
             _ if self.release == Release::V050 => Field::Saved,
@@ -126,8 +141,7 @@ impl<'de> Reader<'de> {
                 let _progress: (Option<Vec<u64>>, [u64; 4], Option<Bytes>) = self.take()?;
                 Field::Missing
             }
-            ("Backoff", "length")
-            | ("Contact" | "Flow", _)
+            ("Contact" | "Flow", _)
             | ("Handoff", "byte_window" | "record_window" | "bytes_in_flight")
             | ("Handoff", "reader" | "completed_partitions" | "is_closing")
             | ("InFlightRecord", "target" | "bytes" | "byte_departure" | "record_departure")

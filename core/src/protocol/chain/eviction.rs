@@ -11,8 +11,7 @@ use super::Chain;
 use super::full_disk::is_full;
 use super::half_failed::{has_wrong_head_clock, must_leave, must_not_blame};
 use super::link::{Link, LinkState};
-use super::members_min::{can_spare_member, is_short};
-use super::rejoin::Backoff;
+use super::members_min::{can_spare_slow_member, is_short};
 use super::timing::{SuccessorTimeouts, half};
 use crate::cluster::{ChainMembers, Change, PartitionChange, Stage as Move, Step as ClusterStep};
 use crate::io::message::ChainId;
@@ -26,8 +25,9 @@ use alloc::vec::Vec;
 
 /// A member that takes this many silence timeouts and local write times for one update is excluded: 1.5 s by default.
 const SLOW_TIMEOUTS: u64 = 5;
-/// A slow member is not readmitted for this many election timeouts: 30 s by default.
-const SLOW_BACKOFF_TIMEOUTS: u64 = 100;
+/// The election timeouts after which a join is tried again: one that has failed, and one that has lacked space.
+const JOIN_BACKOFF_TIMEOUTS: u64 = 3;
+const FULL_BACKOFF_TIMEOUTS: u64 = 100;
 
 impl Chain {
     /// Updates the unreachable and the silent members, given the `bytes` in transit, and expires old rejoin requests.
@@ -41,7 +41,7 @@ impl Chain {
         }
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
         self.rejoin_requests.retain(|_, (_, requested_at)| now < *requested_at + resend + resend);
-        self.rejoin_backoff.retain(|node, backoff| now < backoff.until || *node == cx.shared.me);
+        self.rejoin_backoff.retain(|_, until| now < *until);
         self.refresh_contacts(cx, &members, bytes);
     }
 
@@ -86,13 +86,14 @@ impl Chain {
             match (&step, link.members.joins) {
                 // It has missed values, and has no space for them.
                 (Some(ClusterStep::Abort), Some(node)) if node == cx.shared.me && is_full(cx) => {
-                    backoffs.push((node, SLOW_BACKOFF_TIMEOUTS))
+                    backoffs.push((node, FULL_BACKOFF_TIMEOUTS))
                 }
-                (Some(ClusterStep::Abort), Some(node)) => backoffs.push((node, 3)),
-                // If readmitted soon, it would be just as slow.
-                (Some(ClusterStep::Out { node }), _) if is_slow(cx, link) => {
+                (Some(ClusterStep::Abort), Some(node)) => backoffs.push((node, JOIN_BACKOFF_TIMEOUTS)),
+                (Some(ClusterStep::Out { node }), _)
+                    if is_slow(cx, link) && link.members.successor(cx.shared.me) == Some(*node) =>
+                {
                     sometimes!(cx, "chain: a member responds but is too slow");
-                    backoffs.push((*node, SLOW_BACKOFF_TIMEOUTS));
+                    cx.shared.health.on_chain_held_up(*node, now);
                 }
                 _ => {}
             }
@@ -102,8 +103,7 @@ impl Chain {
         }
         steps.truncate(cx.shared.config.limits.cap(Limit::ChangePartitions, steps.len()));
         for (node, timeouts) in backoffs {
-            let length = timeout.times(timeouts);
-            self.rejoin_backoff.insert(node, Backoff { until: now + length, length });
+            self.rejoin_backoff.insert(node, now + timeout.times(timeouts));
         }
         if steps.is_empty() {
             return None;
@@ -177,7 +177,7 @@ impl Chain {
             self.unreachable_since.get(node).is_some_and(|since| now >= *since + timeout)
                 || self.has_stayed_silent(cx, *node, Duration::ZERO)
         };
-        let is_judge = |node: &&NodeId| !has_failed(node) && (**node == me || !cx.shared.is_degraded(**node));
+        let is_judge = |node: &&NodeId| !has_failed(node) && (**node == me || cx.shared.health.is_preferred(**node));
         if serving.iter().find(is_judge) == Some(&me)
             && let Some(failed) = link.members.all().find(has_failed)
         {
@@ -193,7 +193,7 @@ impl Chain {
         let is_waiting =
             link.stored > link.committed && !matches!(link.stage, LinkState::Verifying | LinkState::Comparing(_));
         let next = link.members.successor(me).filter(|_| is_waiting);
-        next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_member(cx, partition))
+        next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_slow_member(cx, partition))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Chain requests of a node whose disk is faulty (`protocol/disk_health.rs`).
+//! Chain requests of a node whose disk is faulty (`protocol/health_reports.rs`).
 //!
 //! The other members exclude it (`half_failed.rs`). It may be unable to store that change, and so would send its own clients'
 //! requests to a chain that no longer exists. A coordinator needs no durable state, so it routes them by the newer
@@ -12,16 +12,6 @@ use crate::types::coverage::sometimes;
 use crate::types::id::PartitionRef;
 
 impl Chain {
-    /// Handles a possible change of the faulty disks.
-    pub(crate) fn on_disk_health(&mut self, cx: &mut Context<'_>) {
-        if !cx.shared.health.is_own_disk_faulty() {
-            cx.shared.unstored_chains.clear();
-        }
-        if cx.shared.health.faulty_disks().next().is_some() {
-            self.schedule_check_if_needed(cx);
-        }
-    }
-
     /// Routes requests by a peer's configuration at once, if this node may never be able to store it.
     pub(crate) fn on_newer_config(&mut self, cx: &mut Context<'_>, config: &PartitionConfig) {
         let cluster = &cx.shared.cluster;

@@ -1,19 +1,26 @@
-//! Chain members that answer, but must leave: for a faulty disk, a slow link or, as the head, a wrong clock.
+//! Chain members that answer, but must leave: for their slowness, a broken disk or, as the head, a wrong clock.
 //!
 //! Every update passes every member, so one slow member would make the chain slower than a dead one does. Slow writes
 //! are better than none, so a member that the chain needs stays for as long as a write can succeed.
+//!
+//! The verdict says who is slow (`state/health/verdict.rs`). It names neither end of a single bad link, so a chain that has
+//! both gives up one of them, as it does if the link is cut.
 
 use super::Chain;
 use super::link::Link;
-use super::members_min::{can_spare_member, is_short};
+use super::members_min::{can_spare_member, can_spare_slow_member, needs_slow_member};
 use crate::cluster::Stage;
+use crate::io::message::Slowness;
 use crate::state::context::{Context, NodeState};
 use crate::types::id::{NodeId, PartitionRef};
 
 impl Chain {
-    /// Handles a new sample of a peer's round trip and wall clock.
-    pub(crate) fn on_peer_measured(&mut self, cx: &mut Context<'_>, peer: NodeId) {
-        if cx.shared.is_link_slow(peer) || cx.shared.reported_trust == Some(false) {
+    /// Handles a possible change of the members' disks, links or clocks.
+    pub(crate) fn on_health_changed(&mut self, cx: &mut Context<'_>) {
+        if !cx.shared.health.is_own_disk_faulty() {
+            cx.shared.unstored_chains.clear();
+        }
+        if cx.shared.health.avoided_members().next().is_some() || cx.shared.reported_trust == Some(false) {
             self.schedule_check_if_needed(cx);
         }
     }
@@ -21,40 +28,53 @@ impl Chain {
 
 /// Returns whether another member must leave a chain, or stay out of it.
 pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: NodeId) -> bool {
-    let shared = &*cx.shared;
-    if member == shared.me || !shared.is_degraded(member) {
+    let (health, me) = (&cx.shared.health, cx.shared.me);
+    if member == me || health.is_preferred(member) {
         return false;
     }
-    if !shared.health.can_store(member) || shared.is_link_too_slow(member) {
+    let is_slow = health.slowness(member).is_some()
+        || health.slowness(me).is_none() && health.is_link_at_fault(member, cx.instant());
+    if !health.can_store(member) || is_slow && health.is_link_useless(member) {
         return true;
     }
 
-    let replicas = shared.cluster.replicas(partition.group, partition.id);
+    let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
     // The Raft leader aborts a move to a slow member, unless no other can take the replica.
     let Some(slot) = replicas.old_replicas().find(|it| it.node == member) else { return false };
     if !slot.counted {
-        return !is_short(cx, partition);
+        return (is_slow || has_bad_link(cx, member)) && !needs_slow_member(cx, partition);
     }
     // A failed member goes first, and the chain may then need the slow one.
-    let has_failed = |node: NodeId| !shared.health.can_serve(node);
-    can_spare_member(cx, partition) && !replicas.old_replicas().any(|it| it.counted && has_failed(it.node))
+    is_slow
+        && can_spare_slow_member(cx, partition)
+        && !replicas.old_replicas().any(|it| it.counted && !health.can_serve(it.node))
 }
 
 /// Returns whether a peer's probes get no answer, so that it does not ask to rejoin a chain that would exclude it again.
 pub(super) fn is_kept_out_by_link(cx: &Context<'_>, partition: PartitionRef, peer: NodeId) -> bool {
     let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
-    cx.shared.is_link_slow(peer)
+    has_bad_link(cx, peer)
         && replicas.stage() == Stage::Settled
         && replicas.needs_rebuild(peer)
         && must_leave(cx, partition, peer)
 }
 
-/// Returns whether this node should leave exclusions to another member. Its own disk may be why the others seem
+/// Returns whether this node finds a peer slow for a cause that other members may not see.
+fn has_bad_link(cx: &Context<'_>, peer: NodeId) -> bool {
+    let health = &cx.shared.health;
+    health.slowness(cx.shared.me).is_none()
+        && matches!(health.accusation(peer), Some(Slowness::Link | Slowness::Stalls(_)))
+}
+
+/// Returns whether this node should leave exclusions to another member. Its own fault may be why the others seem
 /// slow or silent, and the chain must not be left with it.
-pub(super) fn must_not_blame(shared: &NodeState, serving: &[NodeId]) -> bool {
-    let mut others = serving.iter().filter(|node| **node != shared.me && shared.health.is_up(**node));
-    let has_better_disk = |node: &NodeId| shared.health.is_own_disk_broken() || shared.health.has_better_disk(*node);
-    shared.health.is_own_disk_faulty() && others.any(has_better_disk)
+pub(super) fn must_not_blame(NodeState { health, me, .. }: &NodeState, serving: &[NodeId]) -> bool {
+    let has_better_disk = |node: NodeId| health.is_own_disk_broken() || health.has_better_disk(node);
+    let is_better = |node: NodeId| {
+        health.is_own_disk_faulty() && has_better_disk(node)
+            || health.slowness(*me).is_some() && health.slowness(node).is_none() && health.can_store(node)
+    };
+    serving.iter().any(|node| node != me && health.is_up(*node) && is_better(*node))
 }
 
 /// Returns whether this node is a head that cannot set expiry times, while its successor could. It rejoins as the tail.
@@ -64,6 +84,6 @@ pub(super) fn has_wrong_head_clock(cx: &Context<'_>, partition: PartitionRef, li
     *reported_trust == Some(false)
         && head == *me
         && can_spare_member(cx, partition)
-        && link.members.all().all(|member| health.is_up(member) && !cx.shared.is_degraded(member))
+        && link.members.all().all(|member| health.is_up(member) && cx.shared.health.is_preferred(member))
         && clock_skew.is_better_than_local(next, cx.now, cluster, config)
 }

@@ -42,11 +42,10 @@ impl Chain {
                 continue;
             }
             self.last_proposed_at = None;
-            let joined_at = self.links.get(&partition).and_then(|link| link.flow.joined_at);
-            self.sync_membership(cx.shared, partition, cx.instant());
-            if self.excluded.contains(&partition) {
-                self.back_off_if_unstable(cx, joined_at);
+            if let Some(link) = self.links.get(&partition) {
+                self.on_members_changed(cx, partition, &link.members);
             }
+            self.sync_membership(cx.shared, partition, cx.instant());
             self.resume(cx, partition);
             self.resend_partition_requests(cx, partition);
         }
@@ -253,7 +252,6 @@ impl Chain {
         }
         link.failing_since = None;
         let above = link.checkpoint.lacks.unwrap_or(link.checkpoint.settled);
-        link.flow.joined_at = Some(cx.instant());
         let is_based = link.checkpoint.joined == link.chain.epoch;
         sometimes!(cx, is_based, "joining: a node restarts while joining");
         link.stage = LinkState::Joining(Joining { above, has_base: is_based, ..Joining::default() });

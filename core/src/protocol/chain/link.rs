@@ -160,8 +160,6 @@ pub(super) struct Flow {
     pub(super) transit: Duration,
     /// How long the last update took to become durable here.
     pub(super) write_time: Duration,
-    /// When this replica began to join, if it did.
-    pub(super) joined_at: Option<Instant>,
     /// Whether the chain is about to change its order. The head sequences no updates meanwhile.
     pub(super) is_reordering: bool,
     /// Whether the last write was too fast to overlap it with those of the other members.
@@ -222,6 +220,12 @@ impl Link {
     pub(super) fn unreceived_bytes(&self) -> usize {
         let unreceived = self.updates.range(self.committed.max(self.successor_received) + 1..);
         unreceived.take_while(|(at, _)| **at <= self.stored).map(|(_, entry)| entry.update.bytes()).sum()
+    }
+
+    /// Returns the bytes of the durable updates that are not committed.
+    pub(super) fn uncommitted_bytes(&self) -> usize {
+        let uncommitted = self.updates.range(self.committed + 1..).take_while(|(at, _)| **at <= self.stored);
+        uncommitted.map(|(_, entry)| entry.update.bytes()).sum()
     }
 
     /// Appends the next update.

@@ -11,6 +11,9 @@ use crate::state::context::Context;
 use crate::types::id::PartitionRef;
 use crate::types::transaction::ChainWrite;
 
+/// The members that a chain keeps, whatever its minimum, while they are only slow. A chain of one stops with that member.
+const MEMBERS_DESPITE_SLOWNESS: u8 = 2;
+
 fn minimum(cx: &Context<'_>) -> u8 {
     chain_members_min(&cx.shared.cluster, cx.shared.config.chain_members_min)
 }
@@ -33,6 +36,18 @@ pub(super) fn is_short(cx: &Context<'_>, partition: PartitionRef) -> bool {
 pub(super) fn can_spare_member(cx: &Context<'_>, partition: PartitionRef) -> bool {
     let (serving, needed) = serving_and_needed(cx, partition);
     needed <= 1 || serving > needed
+}
+
+/// Returns whether a chain may exclude a member that is only slow.
+pub(super) fn can_spare_slow_member(cx: &Context<'_>, partition: PartitionRef) -> bool {
+    let (serving, needed) = serving_and_needed(cx, partition);
+    serving > needed.max(MEMBERS_DESPITE_SLOWNESS)
+}
+
+/// Returns whether a chain readmits a replica although it is slow.
+pub(super) fn needs_slow_member(cx: &Context<'_>, partition: PartitionRef) -> bool {
+    let (serving, needed) = serving_and_needed(cx, partition);
+    serving < needed.max(MEMBERS_DESPITE_SLOWNESS)
 }
 
 /// Returns whether a chain is too short for a request. A read of an expired value may delete it all the same.

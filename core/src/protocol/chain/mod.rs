@@ -27,6 +27,8 @@
 //! | requests | requests from this node's clients |
 //! | relay | requests across a cut link |
 //! | resend | resending of updates, and progress reports |
+//! | inquiries | questions whether a value has arrived, before it is sent again |
+//! | overload | refusal of writes that would wait too long in the members' send queues |
 //! | timing | timers and windows, from the measured round trips |
 //! | probes | which peers answer this node |
 //! | eviction | removal and readmission of members |
@@ -36,7 +38,7 @@
 //! | page_write | a joiner's write of one page |
 //! | resume | a joiner's cursor, and the rows that it keeps |
 //! | full_disk | reads and deletions on members without space |
-//! | half_failed | members that must leave for their disk, link or clock |
+//! | half_failed | members that must leave for their slowness, disk or clock |
 //! | faulty_disk | requests of a node that cannot store the chain's configuration |
 //! | members_min | the fewest members that acknowledge a write |
 //! | mod | shared state, and the dispatch of messages and storage completions |
@@ -61,10 +63,12 @@ mod fetch;
 mod full_disk;
 mod half_failed;
 mod head;
+mod inquiries;
 mod join;
 mod link;
 mod members_min;
 mod overlap;
+mod overload;
 mod page_write;
 mod pending;
 mod probes;
@@ -96,7 +100,6 @@ use fetch::Page;
 use link::{Link, LinkState, WriteRequest};
 use probes::{Contact, PROBE_ROUND};
 use read_queue::ReadRequest;
-use rejoin::Backoff;
 use requests::ChainRequest;
 use serde::{Deserialize, Serialize};
 use timing::check_interval;
@@ -127,8 +130,8 @@ pub(crate) struct Chain {
     last_rejoin_partition: Option<PartitionRef>,
     /// For each partition, the excluded member that wants to rejoin and the time of its last request.
     rejoin_requests: BTreeMap<PartitionRef, (NodeId, Instant)>,
-    /// Members that are not readmitted for a while, which may include this node.
-    rejoin_backoff: BTreeMap<NodeId, Backoff>,
+    /// The members whose join was aborted, which may include this node, each with the time of the next try.
+    rejoin_backoff: BTreeMap<NodeId, Instant>,
     /// The time of the last read on this node.
     last_read_at: Option<Instant>,
     /// The time of the last proposed configuration change.
@@ -485,7 +488,7 @@ impl Chain {
     }
 
     fn needs_check(&self, cx: &Context<'_>) -> bool {
-        let has_failed = |node: NodeId| !cx.shared.health.is_reachable(node) || cx.shared.is_degraded(node);
+        let has_failed = |node: NodeId| !cx.shared.health.is_reachable(node) || !cx.shared.health.is_preferred(node);
         let has_failed_member = |link: &Link| link.members.all().any(has_failed) && link.members.all().count() > 1;
         !self.requests.is_empty()
             || self.has_recent_reads(cx)

@@ -119,7 +119,7 @@ impl Chain {
     /// Returns whether requests should avoid the direct link to a peer.
     pub(super) fn is_suspected(&self, cx: &Context<'_>, peer: NodeId) -> bool {
         !cx.shared.health.is_reachable(peer)
-            || peer != cx.shared.me && cx.shared.is_link_slow(peer)
+            || peer != cx.shared.me && cx.shared.health.is_link_slow(peer)
             || self.contacts.get(&peer).is_some_and(|contact| contact.is_suspected)
     }
 

@@ -87,6 +87,16 @@ impl Chain {
         current: Option<VersionedValue>,
     ) {
         let observation = observe(cx, current.as_ref());
+        // A chain's read does not say how long its client waits, and has no phases.
+        let bytes = observation.state.value.as_ref().filter(|_| !reader.is_for_metadata).map_or(0, |value| value.len());
+        if !cx.admits_reply(
+            reader.from,
+            (reader.request.counter, 0),
+            bytes,
+            cx.shared.config.request_timeout.divided_by(2),
+        ) {
+            return;
+        }
         let answer = match observation.state.expires_at {
             None => ChainAnswer::Found { version: observation.env.version, value: observation.state.value },
             Some(_) => ChainAnswer::Expiring(observation),

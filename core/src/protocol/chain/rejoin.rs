@@ -1,52 +1,41 @@
 //! Rejoin requests: an excluded replica asks the last serving member to readmit it.
 //!
 //! It asks only while every serving member answers its probes. Otherwise one end of a cut link would be readmitted and
-//! excluded again without end, and stall the chain each time. If it is excluded again soon after a join anyway, it
-//! waits twice as long as before.
+//! excluded again without end, and stall the chain each time. Nor does it ask while it is slow, unless the chain needs it.
+//! Each exclusion raises its penalty, so one that keeps failing soon counts as slow.
 
 use super::full_disk::{is_full, lacks_space};
-use super::members_min::is_short;
+use super::members_min::needs_slow_member;
 use super::{Chain, chain_id};
-use crate::cluster::Stage as Move;
+use crate::cluster::{ChainMembers, Stage as Move};
 use crate::io::message::{Body, ChainMessage};
 use crate::state::context::Context;
 use crate::state::merkle::round_robin_ranges;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
 use crate::types::limits::Limit;
-use crate::types::time::{Duration, Instant};
+use crate::types::time::Duration;
 use alloc::vec::Vec;
-use serde::{Deserialize, Serialize};
 
 /// The time for which the answer to a probe counts, in resend intervals.
 const ANSWER_RESEND_INTERVALS: u64 = 3;
-/// The longest wait after repeated exclusions, in election timeouts. An exclusion is repeated if it follows a join or
-/// the end of a wait within as long.
-const BACKOFF_TIMEOUTS_MAX: u64 = 16;
-
-/// A period in which a member is not readmitted.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Backoff {
-    pub(super) until: Instant,
-    pub(super) length: Duration,
-}
 
 impl Chain {
-    /// Starts or doubles this node's own backoff, if a chain that it has just joined has excluded it again.
-    pub(super) fn back_off_if_unstable(&mut self, cx: &Context<'_>, joined_at: Option<Instant>) {
-        let (now, me, timeout) = (cx.instant(), cx.shared.me, cx.shared.config.election_timeout);
-        let longest = timeout.times(BACKOFF_TIMEOUTS_MAX);
-        // One fault excludes this node from many chains, and counts once.
-        if joined_at.is_none_or(|at| now >= at + longest) || self.is_backing_off(cx, me) {
-            return;
+    /// Updates the penalties of the peers that have left or joined one of this node's chains, given its members `before`.
+    pub(super) fn on_members_changed(&self, cx: &mut Context<'_>, partition: PartitionRef, before: &ChainMembers) {
+        let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
+        let after = replicas.chain();
+        for peer in replicas.old_replicas().map(|slot| slot.node).filter(|node| *node != cx.shared.me) {
+            match [before, &after].map(|members| members.all().any(|member| member == peer)) {
+                [true, false] => cx.shared.health.on_excluded(peer, cx.now.monotonic),
+                [false, true] => cx.shared.health.on_readmitted(peer),
+                [true, true] | [false, false] => {}
+            }
         }
-        let previous = self.rejoin_backoff.get(&me).filter(|backoff| now < backoff.until + longest);
-        let length = previous.map_or(timeout, |backoff| backoff.length.times(2).min(longest));
-        self.rejoin_backoff.insert(me, Backoff { until: now + length, length });
     }
 
     pub(super) fn is_backing_off(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        self.rejoin_backoff.get(&node).is_some_and(|backoff| cx.instant() < backoff.until)
+        self.rejoin_backoff.get(&node).is_some_and(|until| cx.instant() < *until)
     }
 
     /// Sends rejoin requests for the chains that this node is excluded from.
@@ -56,12 +45,13 @@ impl Chain {
             return;
         }
         self.last_rejoin_at = Some(now);
+        let is_slow = cx.shared.health.slowness(cx.shared.me).is_some() || cx.shared.health.is_disk_avoided();
         let batch =
             round_robin_ranges(self.last_rejoin_partition).into_iter().flat_map(|range| self.excluded.range(range));
         let batch = batch
             .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
-            .filter(|partition| !cx.shared.health.is_own_disk_faulty() || is_short(cx, **partition))
+            .filter(|partition| !is_slow || needs_slow_member(cx, **partition))
             .copied();
         let batch: Vec<PartitionRef> = cx.shared.config.limits.take(Limit::RejoinRequests, batch);
 

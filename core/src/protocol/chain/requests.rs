@@ -12,11 +12,13 @@ use super::Chain;
 use super::faulty_disk::{ask_for_newer, route};
 use super::full_disk::lacks_space;
 use super::members_min::{is_short_for, serving_and_needed};
+use super::overload::would_wait_too_long;
 use super::probes::PROBE_ROUND;
 use super::timing::{check_interval, is_remote, transit, write_timeout};
+use crate::cluster::ChainMembers;
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
-use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue, Sender};
+use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ObservedValue, Sender, Shipment};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::types::chain_update::{Attempt, Condition, Edit};
@@ -31,9 +33,6 @@ use crate::types::version::{Hlc, Version};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// The retry delay that an overloaded node suggests to its clients.
-const OVERLOAD_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Maximum size of an encoded transaction: a compare-and-set of the largest value, with room for its framing.
 const TRANSACTION_BYTES_MAX: usize = 2 * Config::VALUE_BYTES_LIMIT + (1 << 10);
@@ -62,6 +61,8 @@ pub(super) struct ChainRequest {
     tries: u32,
     /// Whether this is a read whose client does not use the value.
     is_for_metadata: bool,
+    /// When it was last sent, if that went straight to its target.
+    sent_at: Option<Instant>,
 }
 
 impl Chain {
@@ -94,6 +95,7 @@ impl Chain {
             resend_at: now,
             tries: 0,
             is_for_metadata,
+            sent_at: None,
         };
         self.request_bytes += request.bytes();
         self.requests.insert(self.request_counter, request);
@@ -171,9 +173,13 @@ impl Chain {
         // Chains share half of the limit. A single write may take all of it, or it could never succeed.
         let bytes_max = if self.request_bytes == 0 { config.waiting_bytes_max } else { config.waiting_bytes_max / 2 };
         if is_full || bytes > 0 && self.request_bytes + bytes > bytes_max {
-            return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
+            return Err(Outcome::OVERLOADED);
         }
         let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
+        if write.is_some() && cx.shared.health.knows_backlog() && would_wait_too_long(cx, partition, bytes, timeout) {
+            sometimes!(cx, "chain: a write is refused because the send queues are full");
+            return Err(Outcome::OVERLOADED);
+        }
         Ok(Admitted { key, timeout, write, named })
     }
 
@@ -255,15 +261,10 @@ impl Chain {
             request.resend_at = now + resend;
             return;
         };
-        (request.resend_at, request.tries) = (now + timeout, tries + 1);
+        (request.resend_at, request.tries, request.sent_at) = (now + timeout, tries + 1, routes[0].map(|_| now));
         sometimes!(cx, tries > 0 && is_write, "chain: a write is resent");
         if tries > 0 && is_write && target != cx.shared.me {
-            self.record_silence(cx, target);
-            // A non-member cannot have the head excluded, so it asks the head's successor to probe it.
-            let next = members.serving.get(1).filter(|_| !members.serving.contains(&cx.shared.me));
-            if let Some(next) = next.filter(|next| cx.shared.health.is_reachable(**next)) {
-                cx.send(*next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
-            }
+            self.on_head_silent(cx, chain, &members);
         }
         if !is_write {
             // Reads avoid a suspected member, so only a probe shows that it is back.
@@ -282,6 +283,44 @@ impl Chain {
                 self.probe(cx, target, chain, resend);
                 cx.send(relay.expect("a request without a route is not sent"), Body::Chain(message));
             }
+        }
+    }
+
+    fn on_head_silent(&mut self, cx: &mut Context<'_>, chain: ChainId, members: &ChainMembers) {
+        self.record_silence(cx, members.serving[0]);
+        // A non-member cannot have the head excluded, so it asks the head's successor to probe it.
+        let next = members.serving.get(1).filter(|_| !members.serving.contains(&cx.shared.me));
+        if let Some(next) = next.filter(|next| cx.shared.health.is_reachable(**next)) {
+            cx.send(*next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
+        }
+    }
+
+    /// Handles a request whose answer is overdue. A write whose last copy may still reach the head is not sent again.
+    fn on_request_overdue(&mut self, cx: &mut Context<'_>, counter: u64) {
+        let (request, now, resend) = (&self.requests[&counter], cx.instant(), cx.shared.config.resend_interval);
+        let (chain, members) = route(cx, request.partition);
+        let Some((head, sent_at)) = members.head().zip(request.sent_at).filter(|_| request.write.is_some()) else {
+            return self.send_request(cx, counter);
+        };
+
+        let (bytes, timeout) = (request.bytes(), cx.shared.health.reply_timeout(head, resend));
+        if !cx.shared.health.is_held_up(head, (bytes, sent_at), timeout, now) {
+            let is_direct = self.routes(cx, &members.serving, head, (true, request.tries)) == [Some(head), None];
+            if !is_direct || !cx.inquires_first(head, bytes) {
+                return self.send_request(cx, counter);
+            }
+            cx.inquire(head, Shipment::Order { of: chain, request: self.request_id(cx, counter) });
+            self.on_head_silent(cx, chain, &members);
+        }
+        self.requests.get_mut(&counter).expect("the request was found above").resend_at = now + timeout;
+    }
+
+    /// Resends a write that the head lacked when it was asked at `asked_at`.
+    pub(crate) fn on_order_missing(&mut self, cx: &mut Context<'_>, id: RequestId, asked_at: Instant) {
+        let is_last_copy = |request: &ChainRequest| request.sent_at.is_some_and(|at| at < asked_at);
+        if id == self.request_id(cx, id.counter) && self.requests.get(&id.counter).is_some_and(is_last_copy) {
+            self.send_request(cx, id.counter);
+            self.schedule_check_if_needed(cx);
         }
     }
 
@@ -360,7 +399,7 @@ impl Chain {
             let request = &self.requests[&counter];
             if now < request.deadline {
                 if is_serving {
-                    self.send_request(cx, counter);
+                    self.on_request_overdue(cx, counter);
                 }
                 continue;
             }

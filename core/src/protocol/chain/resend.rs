@@ -1,8 +1,8 @@
 //! Resending of updates, and the progress reports that guide it.
 //!
-//! An update can be overdue because it was lost, or because a later member is slow. Within a region it is simply sent
-//! again. In a chain that spans regions, the member first asks its successor for its progress, and resends only what
-//! that lacks. An update then crosses each link once, however slow the chain is.
+//! An update can be overdue because it was lost, because it waits in a send queue, or because a later member is slow. A few
+//! small ones are simply sent again. For more, the member asks its successor first (`inquiries.rs`). In a chain that spans
+//! regions it always does, by a probe, and resends only what the successor lacks.
 
 use super::Chain;
 use super::link::{Link, LinkState};
@@ -34,7 +34,11 @@ impl Chain {
             unconfirmed.extend(link.pending_reads.confirming.iter().flat_map(|(missing, _)| missing));
             Self::resend_confirmation(cx, link);
         }
-        if let Some(next) = next.filter(|_| asks_first(cx, link)) {
+        if let Some(next) = next.filter(|next| cx.inquires_first(*next, link.uncommitted_bytes())) {
+            if is_due || is_silent {
+                Self::inquire_about_updates(cx, link, next);
+            }
+        } else if let Some(next) = next.filter(|_| asks_first(cx, link)) {
             if is_due || is_silent {
                 cx.send(next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
             }
@@ -55,10 +59,14 @@ impl Chain {
     pub(super) fn report_progress(&self, cx: &mut Context<'_>, partition: PartitionRef, to: NodeId) {
         let Some(link) = self.links.get(&partition).filter(|link| link.accepts_updates()) else { return };
         if link.members.predecessor(cx.shared.me) == Some(to) && asks_first(cx, link) {
-            let (of, stored) = (link.chain, link.stored);
-            cx.send(to, Body::Chain(ChainMessage::Committed { of, up_to: link.committed }));
-            cx.send(to, Body::Chain(ChainMessage::Ready { of, up_to: link.last_sequence(), stored }));
+            Self::send_progress(cx, link, to);
         }
+    }
+
+    pub(super) fn send_progress(cx: &mut Context<'_>, link: &Link, to: NodeId) {
+        let (of, stored) = (link.chain, link.stored);
+        cx.send(to, Body::Chain(ChainMessage::Committed { of, up_to: link.committed }));
+        cx.send(to, Body::Chain(ChainMessage::Ready { of, up_to: link.last_sequence(), stored }));
     }
 
     /// Handles a progress report from the successor.
@@ -74,6 +82,7 @@ impl Chain {
             link.successor_seen_at = cx.instant();
             (link.successor_received, link.successor_stored) = (up_to, stored);
             let is_lost = asks_first(cx, link)
+                && !cx.inquires_first(from, link.uncommitted_bytes())
                 && link
                     .updates
                     .get(&(up_to.max(link.committed) + 1))

@@ -1,18 +1,16 @@
 //! Chain timers and windows, derived from the measured round trips. The configured values are their minimums.
 //!
 //! A node measures only its own round trips. It bounds the latency between two other members by the path through
-//! itself. Bandwidth is not measured, so bytes in transit extend a timer at a fixed, low rate.
+//! itself. The wait in its own send queue extends a timer. So do the bytes that cross to another region, at a fixed, low
+//! rate, because a thin link takes long even for what has left the queue.
 
 use super::Chain;
 use super::link::Link;
 use crate::cluster::ChainMembers;
 use crate::state::context::Context;
-use crate::state::health::round_trips::REMOTE_RATE_MIN;
+use crate::state::health::round_trips::remote_transfer_time;
 use crate::types::id::NodeId;
 use crate::types::time::Duration;
-
-/// Like `REMOTE_RATE_MIN`, within a region.
-const LOCAL_RATE_MIN: u64 = 64_000_000;
 
 /// A page of a join grows by `hint_window_bytes` for each such round trip: 20 MB/s by default.
 const JOIN_ROUND_TRIP_PER_WINDOW: Duration = Duration::from_micros(12_500);
@@ -94,14 +92,15 @@ pub(super) fn write_timeout(cx: &Context<'_>, members: &ChainMembers, bytes: usi
 
 /// Returns how long `bytes` may take to reach a peer, beyond the latency.
 pub(super) fn transit(cx: &Context<'_>, peer: NodeId, bytes: usize) -> Duration {
-    transit_between(cx, cx.shared.me, peer, bytes)
+    transit_between(cx, cx.shared.me, peer, bytes).max(cx.shared.health.queue_delay(peer, cx.instant()))
 }
 
 fn transit_between(cx: &Context<'_>, from: NodeId, to: NodeId, bytes: usize) -> Duration {
-    let cluster = &cx.shared.cluster;
-    let rate = if cluster.region(from) == cluster.region(to) { LOCAL_RATE_MIN } else { REMOTE_RATE_MIN };
+    if cx.shared.cluster.region(from) == cx.shared.cluster.region(to) {
+        return Duration::ZERO;
+    }
     // Updates pile up before a failed member, which must be excluded all the same.
-    Duration::from_micros(bytes as u64 * 1_000_000 / rate).min(cx.shared.config.request_timeout.times(2))
+    remote_transfer_time(bytes).min(cx.shared.config.request_timeout.times(2))
 }
 
 /// Returns a bound on the latency of a message that passes these nodes in order and then returns to this one.

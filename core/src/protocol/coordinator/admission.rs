@@ -56,9 +56,6 @@ impl Load {
 
 const SMALL_WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// The retry delay that an overloaded coordinator suggests to its clients.
-const OVERLOAD_RETRY_AFTER: Duration = Duration::from_millis(50);
-
 /// Validates a request and applies admission control.
 ///
 /// # Errors
@@ -104,7 +101,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
     let request_bytes = write_bytes(&request);
     if load.requests >= config.in_flight_max || !load.admits_write(config, request_bytes) {
         sometimes!(cx, "coordinator: a request is rejected as overloaded");
-        return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
+        return Err(Outcome::OVERLOADED);
     }
     let refuse = |refused| Err(Outcome::Refused(refused));
     let KeyRequest { id, key, timeout, consistency, command } = request;

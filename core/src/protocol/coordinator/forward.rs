@@ -21,14 +21,14 @@
 
 use super::forwarded::ForwardStatus;
 use super::pending::{Caller, Delegate, PendingRequest, Purpose};
-use super::{Coordinator, Phase, RequestKind, Write, queued_values, sloppy};
+use super::{Coordinator, Phase, RequestKind, Write, sloppy};
 use crate::cluster::ReplicaSlot;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail};
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
-use crate::types::id::{NodeId, PartitionRef};
+use crate::types::id::{NodeId, PartitionRef, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::version::{CausalContext, Content, Hlc, Version};
 use alloc::boxed::Box;
@@ -96,7 +96,7 @@ impl Coordinator {
         if let Some(delegate) = self.choose_delegate(cx, pending)
             && cx.shared.health.is_reachable(delegate.replica)
             && cx.shared.health.has_better_disk(delegate.replica)
-            && (cx.shared.health.is_own_disk_broken() || !cx.shared.is_link_slow(delegate.replica))
+            && (cx.shared.health.is_own_disk_broken() || !cx.shared.health.is_link_slow(delegate.replica))
         {
             sometimes!(cx, "forward: a node with a faulty disk forwards a write");
             self.forward_to(cx, pending, delegate);
@@ -184,7 +184,7 @@ impl Coordinator {
     pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, delegate: Delegate) {
         // Two nodes that forward removals to each other must not wait for each other's turn.
         self.removals.remove(&pending.key, pending.request);
-        pending.phase = Phase::Forwarded(delegate);
+        (pending.phase, pending.sent_at) = (Phase::Forwarded(delegate), cx.instant());
         cx.trace_request(|| CoordinatorNotice::Forwarded { request: pending.request, request_id: delegate.origin });
         self.send_to_delegate(cx, pending);
         self.extend_timer(cx, pending);
@@ -225,8 +225,12 @@ impl Coordinator {
                 }
             }
         };
-        queued_values::on_value_sent(cx, replica, pending.request, pending.write_bytes());
         cx.send(replica, Body::Forward(message));
+    }
+
+    /// Returns whether a forwarded write is in progress, and its outcome will go to `request`.
+    pub(crate) fn is_coordinating(&self, from: NodeId, request: RequestId, origin: RequestId) -> bool {
+        self.forwarded.waiting_request(from, origin) == Some(request)
     }
 
     pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, from: NodeId, message: ForwardMessage, is_serving: bool) {
@@ -306,8 +310,6 @@ impl Coordinator {
         if !matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.replica == from) {
             return;
         }
-        queued_values::on_value_received(cx, from, pending.request);
-
         let response = match end {
             ForwardOutcome::Stored { held: stored, acks, hints } => {
                 sometimes!(cx, "forward: the delegate stores the write");
@@ -385,7 +387,7 @@ fn delegate_rank(shared: &NodeState, replica: NodeId) -> impl Ord + use<> {
     let health = &shared.health;
     (
         !health.can_serve(replica),
-        shared.is_degraded(replica),
+        !shared.health.is_preferred(replica),
         health.suspicion(replica),
         health.is_deaf(replica),
         !health.has_space(replica),

@@ -75,6 +75,12 @@ impl ForwardedWrites {
         }
     }
 
+    /// Returns the sender's request that waits for a write in progress.
+    pub(super) fn waiting_request(&self, node: NodeId, origin: RequestId) -> Option<RequestId> {
+        let table = self.senders.get(&node).filter(|table| table.is_same_boot(origin))?;
+        table.entries.get(&origin.counter).filter(|entry| entry.result.is_none()).map(|entry| entry.request)
+    }
+
     /// Records a write's result. Returns the request to reply to, or `None` if the sender has restarted since.
     pub(super) fn finish(
         &mut self,

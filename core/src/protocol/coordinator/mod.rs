@@ -43,10 +43,10 @@ mod late_acks;
 mod limited;
 mod old_values;
 mod operations;
+mod overload;
 mod partial_reads;
 mod pending;
 mod phase;
-mod queued_values;
 mod quorum_check;
 mod read;
 mod removal;
@@ -61,7 +61,7 @@ use crate::cluster::PartitionConfig;
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
-use crate::io::message::{QueryDetail, ReplicaRefusal, ReplicaReply, Round, Sender};
+use crate::io::message::{QueryDetail, ReplicaRefusal, ReplicaReply, Round, Sender, Shipment};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
@@ -174,6 +174,11 @@ impl Coordinator {
             return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
         }
 
+        if cx.shared.health.knows_backlog() && overload::would_wait_too_long(cx, &admitted) {
+            sometimes!(cx, "coordinator: a write is refused because the send queues are full");
+            return self.respond(cx, call, admission::rejection(Outcome::OVERLOADED, attempted));
+        }
+
         let mut pending = self.open(cx, call, admitted);
         self.begin_first_phase(cx, &mut pending, attempt, needs_values);
         self.put_back(pending);
@@ -211,6 +216,7 @@ impl Coordinator {
             phase_number: 0,
             unverified: None,
             was_resent: false,
+            sent_at: cx.instant(),
         });
         self.write_bytes += pending.write_bytes();
         let is_full = self.in_flight.len() == cx.shared.config.in_flight_max;
@@ -506,7 +512,8 @@ impl Coordinator {
         }
         if let Phase::AwaitLateAcks { tally, .. } = &pending.phase {
             // A hint would send the value again.
-            if tally.unanswered().any(|target| queued_values::is_value_queued(cx, target.node, pending.request)) {
+            let may_wait = cx.instant() < pending.sent_at + cx.shared.config.request_timeout.times(2);
+            if may_wait && tally.unanswered().any(|target| pending.is_held_up(cx, target.node)) {
                 let retry_at = cx.instant() + cx.shared.config.resend_interval;
                 return cx.shared.timers.set(CoordinatorTimer::Request(pending.request), retry_at);
             }
@@ -542,7 +549,13 @@ impl Coordinator {
         if self.widen_local_read(cx, pending) || self.hedge(cx, pending) {
             return;
         }
-        pending.unanswered().for_each(|node| cx.shared.health.on_overdue(node));
+        // The wait in this node's own queue is no fault of a peer.
+        let (held_up, overdue): (Vec<NodeId>, Vec<NodeId>) =
+            pending.unanswered().partition(|node| pending.is_held_up(cx, *node));
+        if !held_up.is_empty() && overdue.is_empty() {
+            return pending.set_timer(cx, cx.instant() + cx.shared.config.resend_interval);
+        }
+        overdue.into_iter().for_each(|node| cx.shared.health.on_overdue(node));
         pending.was_resent = true;
         match &pending.phase {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
@@ -552,7 +565,9 @@ impl Coordinator {
             Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } => {
                 sometimes!(cx, "coordinator: a write is still waiting for a timestamp lease")
             }
-            Phase::Forwarded(delegate) if queued_values::is_value_queued(cx, delegate.replica, pending.request) => {}
+            Phase::Forwarded(delegate) if cx.inquires_first(delegate.replica, pending.write_bytes()) => {
+                cx.inquire(delegate.replica, Shipment::Forward { request: pending.request, origin: delegate.origin });
+            }
             Phase::Forwarded(_) => {
                 sometimes!(cx, "coordinator: a write is forwarded again");
                 self.send_to_delegate(cx, pending);
@@ -561,7 +576,9 @@ impl Coordinator {
                 unreachable!("checked above")
             }
         }
-        self.replace_silent(cx, pending);
+        if held_up.is_empty() {
+            self.replace_silent(cx, pending);
+        }
         self.send_phase(cx, pending, Recipients::Silent);
         self.arm_timer(cx, pending);
     }

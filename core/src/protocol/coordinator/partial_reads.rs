@@ -13,7 +13,7 @@
 
 use super::Coordinator;
 use super::pending::{PendingRequest, Phase, Query, RequestKind};
-use super::queued_values::is_remote;
+use super::resends::is_remote;
 use crate::cluster::quorum::{Tally, TargetSet};
 use crate::io::message::{Body, QueryDetail, ReplicaRequest};
 use crate::state::context::Context;
@@ -56,7 +56,7 @@ impl PartialReads {
     /// Ranks a replica, or returns `None` if no read should depend on it. Peers within a factor of two rank alike, so that
     /// the order of each partition's replicas spreads the load.
     fn cost(&self, cx: &Context<'_>, node: NodeId) -> Option<u32> {
-        if cx.shared.is_degraded(node) {
+        if !cx.shared.health.is_preferred(node) {
             return None;
         }
         if node == cx.shared.me {

@@ -61,6 +61,8 @@ pub(super) struct PendingRequest {
     pub(super) unverified: Option<Box<Record>>,
     /// Whether a resend interval has passed without an answer, in any phase.
     pub(super) was_resent: bool,
+    /// When the current phase began, or its value was last sent to a node that lacked it.
+    pub(super) sent_at: Instant,
 }
 
 /// The operation that a request performs.

@@ -5,11 +5,11 @@
 //! request and with the version already chosen. Otherwise a response from an old replica could count toward a quorum of
 //! the new ones.
 
-use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, queued_values, sloppy};
+use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, sloppy};
 use crate::cluster::Stage;
 use crate::cluster::quorum::{Requirement, Tally, Target, TargetSet, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, Unavailable};
-use crate::io::message::{HintTargets, QueryDetail, ReplicaRequest, Route, TimestampRule};
+use crate::io::message::{HintTargets, QueryDetail, ReplicaRequest, Route, Shipment, TimestampRule};
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
@@ -165,6 +165,7 @@ impl Coordinator {
 
     fn on_phase_begun(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         pending.phase_number += 1;
+        pending.sent_at = cx.instant();
         if let Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. } = &pending.phase
             && tally.verdict() == Verdict::Unreachable
         {
@@ -210,10 +211,8 @@ impl Recipients {
         let needs_resend = |Target { node, stands_for }: Target| {
             // A remote replica that the quorum does not need may just be far away. It gets a hint if it stays silent.
             let is_optional = !tally.counts_toward_quorum(node) && !cx.shared.is_in_region(node);
-            let is_store = matches!(pending.phase, Phase::Store { .. });
-            let is_queued = is_store && queued_values::is_value_queued(cx, node, pending.request);
             // A fallback replica may be new, and then has no copy yet.
-            node != stands_for || !(is_optional || is_queued)
+            node != stands_for || !(is_optional || pending.is_held_up(cx, node))
         };
 
         match self {
@@ -255,7 +254,14 @@ fn send_store(cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally, rec
     };
 
     for target in tally.unanswered_among(direct) {
-        queued_values::on_value_sent(cx, target.node, pending.request, record.value_bytes());
+        // The copy for a fallback replica names the replicas that are missing now.
+        if recipients == Recipients::Silent
+            && target.node == target.stands_for
+            && cx.inquires_first(target.node, record.value_bytes())
+        {
+            cx.inquire(target.node, Shipment::Store(round));
+            continue;
+        }
 
         let keep_for = if target.node == target.stands_for { HintTargets::NONE } else { tally.missing().collect() };
         let route = relays.as_mut().and_then(|relays| relays.remove(&target.node)).map_or(Route::Direct, Route::HandOn);

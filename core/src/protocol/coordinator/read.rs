@@ -6,7 +6,7 @@
 //! one.
 
 use super::pending::PendingRequest;
-use super::queued_values::is_remote;
+use super::resends::is_remote;
 use super::resends::reply_timeout;
 use super::{Coordinator, Phase, Query, RequestKind, Write};
 use crate::cluster::quorum::{Tally, Verdict};

@@ -34,7 +34,7 @@ fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, d
             let distance = |node: &NodeId| [replica, me].map(|other| cluster.region(*node) != cluster.region(other));
             candidates.sort_by_key(distance);
         }
-        candidates.sort_by_key(|node| cx.shared.is_degraded(*node));
+        candidates.sort_by_key(|node| !cx.shared.health.is_preferred(*node));
         let chosen = candidates.iter().position(|&node| tally.add_fallback(node, replica));
         if let Some(chosen) = chosen {
             // The candidates that were skipped are already targets.
@@ -83,7 +83,7 @@ pub(super) fn fallbacks_if_isolated(
     let is_relevant = |node: NodeId| !pending.need.is_local() || cluster.region(node) == local_region;
     let mut replicas = cluster.replicas(pending.group, pending.partition).replicas();
     let is_usable = |node: NodeId| {
-        let is_late = cx.shared.is_link_slow(node) && cx.shared.is_link_too_slow(node);
+        let is_late = health.is_link_useless(node);
         health.is_reachable(node) && !cx.shared.health.has_faulty_disk(node) && !is_late
     };
     let is_isolated =
@@ -127,7 +127,7 @@ impl Coordinator {
         // There may be too few fallbacks for all, so the replicas that may only be late come last.
         unanswered.sort_by_key(|&replica| {
             let has_refused = tally.unanswered().all(|target| target.node != replica);
-            !has_refused && !cx.shared.is_degraded(replica) && cx.shared.health.is_reachable(replica)
+            !has_refused && cx.shared.health.is_preferred(replica) && cx.shared.health.is_reachable(replica)
         });
         let is_any_added = is_sloppy && add_fallbacks(cx, partition, tally, &unanswered);
         sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");

@@ -13,7 +13,7 @@
 //! failure.
 
 use super::pending::{PendingRequest, Purpose};
-use super::{Coordinator, Phase, RequestKind, Write, admission, queued_values, read};
+use super::{Coordinator, Phase, RequestKind, Write, admission, read};
 use crate::cluster::quorum::Verdict;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Notice, Outcome, PhaseKind, RequestRefusal, Unavailable};
 use crate::io::message::{Replaced, TimestampRule};
@@ -237,8 +237,6 @@ impl Coordinator {
         stored: &Summary,
         replaced: Option<&Replaced>,
     ) {
-        queued_values::on_value_received(cx, from, pending.request);
-
         let (tally, record) = match &mut pending.phase {
             Phase::Store { tally, record, .. } => (tally, record),
             Phase::AwaitLateAcks { .. } => return self.on_late_response(cx, pending, from, Some(stored)),

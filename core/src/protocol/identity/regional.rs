@@ -15,7 +15,7 @@
 //! are therefore shown the lineage and the position from before, across further restarts, until a majority confirms it.
 
 use super::{Identity, IdentityStatus, PendingWrite};
-use crate::io::message::{Body, DiskMessage, HintMessage};
+use crate::io::message::{Body, DiskMessage, HintMessage, LinkMessage, Shipment};
 use crate::io::storage_op::{Fact, Lineage};
 use crate::state::context::{Context, NodeState};
 use crate::state::restart::Service;
@@ -79,6 +79,9 @@ impl Identity {
             && match body {
                 Body::Replica(_) | Body::ReplicaReply(_) | Body::Region(_) | Body::Configuration(_) => true,
                 Body::Forward(_) | Body::Disk(DiskMessage::Space { .. }) => true,
+                Body::Link(LinkMessage::Inquire { about, .. } | LinkMessage::Missing { about, .. }) => {
+                    matches!(about, Shipment::Store(_) | Shipment::Forward { .. })
+                }
                 Body::Hint(message) => matches!(
                     message,
                     HintMessage::Keep { .. }
@@ -92,6 +95,7 @@ impl Identity {
                 | Body::Repair(_)
                 | Body::ConfigLog(_)
                 | Body::Chain(_)
+                | Body::Link(LinkMessage::Queues { .. })
                 | Body::Scan(_)
                 | Body::Gc(_)
                 | Body::Stream(_)

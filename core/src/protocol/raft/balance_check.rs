@@ -62,7 +62,7 @@ impl BalanceCheck {
         let impaired = Impaired {
             abandoned: cx.abandoned_members().collect(),
             full: cx.shared.health.full_disks().collect(),
-            slow: members.filter(|node| cx.shared.is_degraded(*node) && is_up(*node)).collect(),
+            slow: members.filter(|node| !cx.shared.health.is_preferred(*node) && is_up(*node)).collect(),
         };
         let change = cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &impaired);
         let change = change.or_else(|| {

@@ -344,7 +344,7 @@ impl Raft {
         };
         let mut candidates: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();
         // A slow voter would step down again, unless this node is leaving and no other is left.
-        let is_fast = |node: &NodeId| !cx.shared.is_degraded(*node);
+        let is_fast = |node: &NodeId| cx.shared.health.is_preferred(*node);
         if !cx.shared.cluster.is_leaving(cx.shared.me)
             || voters.keys().any(|node| is_fast(node) && self.is_up(cx, *node))
         {
@@ -386,7 +386,7 @@ impl Raft {
         let voters_max = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();
         let (cluster, is_up) = (&cx.shared.cluster, |node| self.is_up_to_date(cx, node));
-        let is_slow = |node| node != me && cx.shared.is_degraded(node);
+        let is_slow = |node| node != me && !cx.shared.health.is_preferred(node);
         let replacement = || cluster.without_dead_voter(|node| self.is_dead_voter(cx, node), is_up);
         let next_voters = cluster.next_voters_avoiding(voters_max, me, is_up, is_slow).or_else(replacement);
         if let Some(all) = next_voters.filter(|all| !self.removes_needed_voter(cx, all)) {

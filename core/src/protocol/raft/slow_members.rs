@@ -34,9 +34,9 @@ impl Raft {
         let shared = &*cx.shared;
         let is_fast = |node| {
             let is_known = shared.accepted_peers.contains_key(&node) && shared.health.is_up(node);
-            (node == shared.me || is_known) && !shared.is_degraded(node) && shared.health.can_store(node)
+            (node == shared.me || is_known) && shared.health.is_preferred(node) && shared.health.can_store(node)
         };
-        let is_ignored = shared.is_link_slow(from)
+        let is_ignored = shared.health.is_link_slow(from)
             && matches!(message, Append { .. } | Heartbeat { .. } | RequestVote { .. })
             && self.is_majority(shared, is_fast);
         sometimes!(cx, is_ignored, "follower: a leader or candidate behind a slow link is ignored");
@@ -78,7 +78,7 @@ pub(super) fn reply_delay(shared: &NodeState, voter: NodeId) -> Duration {
     if !shared.health.can_store(voter) {
         return Duration::ZERO;
     }
-    shared.long_round_trip(voter) + shared.health.slow_write_time(voter).times(WRITES_PER_ELECTION)
+    shared.health.long_round_trip(voter) + shared.health.slow_write_time(voter).times(WRITES_PER_ELECTION)
 }
 
 fn slow_write_time(cx: &Context<'_>) -> Option<Duration> {

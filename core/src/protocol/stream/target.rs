@@ -318,7 +318,7 @@ fn sources(shared: &NodeState, PartitionRef { group, id: partition }: PartitionR
     let in_sync = cluster.replicas(group, partition).old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
     // A member with a broken disk cannot store the epoch of the move.
     let mut sources: Vec<NodeId> = in_sync.filter(|node| health.can_serve(*node)).collect();
-    let rank = |node: &NodeId| (cluster.region(*node) != cluster.region(*me), shared.is_degraded(*node));
+    let rank = |node: &NodeId| (cluster.region(*node) != cluster.region(*me), !shared.health.is_preferred(*node));
     let best = sources.iter().map(rank).min();
     sources.retain(|node| Some(rank(node)) == best);
     sources

@@ -1,6 +1,6 @@
 //! What [`Health`] learns of the members' disks, and what it answers about them.
 
-use super::faulty_disks::check_interval;
+use super::faulty_disks::{check_interval, report_lifetime};
 use super::{Health, Observations};
 use crate::io::message::DiskHealth;
 use crate::io::storage_op::StoreOutcome;
@@ -10,8 +10,7 @@ use crate::types::time::{Duration, Instant};
 
 /// The checks in a row after which a disk is slow, or normal again. One stall, or a pause of the process, gives fewer.
 const CHECKS_TO_CHANGE: u8 = 3;
-/// The lifetime of a peer's report, and of a measured write time, in check intervals.
-const REPORT_INTERVALS: u64 = 6;
+/// The lifetime of a measured write time, in check intervals.
 const MEASUREMENT_INTERVALS: u64 = 2;
 /// The lifetime of a peer's report of a full disk, in probe intervals.
 const REPORT_PROBE_INTERVALS: u64 = 3;
@@ -24,18 +23,19 @@ impl Health {
 
     #[inline]
     pub(crate) fn on_store_completed(&mut self, token: StoreToken, outcome: &StoreOutcome, now: Instant) {
-        self.seen.write_times.on_completed(token, outcome, now);
+        if let Some(time) = self.seen.write_times.on_completed(token, outcome, now) {
+            self.seen.penalties.on_reply(self.me, time, self.timeouts.election, now);
+        }
     }
 
-    pub(crate) fn on_disk_failed(&mut self, config: &Config, now: Instant) {
+    pub(crate) fn on_disk_failed(&mut self, now: Instant) {
         self.seen.faulty_disks.local = Some(DiskHealth::Failed);
-        self.compare_disks(config, now);
-        self.seen.is_disk_avoided = true;
+        self.compare_disks(now);
     }
 
-    pub(crate) fn on_disk_report(&mut self, peer: NodeId, health: DiskHealth, config: &Config, now: Instant) {
+    pub(crate) fn on_disk_report(&mut self, peer: NodeId, health: DiskHealth, now: Instant) {
         self.seen.faulty_disks.reports.insert(peer, (health, now));
-        self.compare_disks(config, now);
+        self.compare_disks(now);
     }
 
     /// Records whether a member's disk is full. It may be the local one.
@@ -47,12 +47,6 @@ impl Health {
         }
     }
 
-    /// Forgets what an earlier process of a peer has reported.
-    pub(crate) fn on_restarted(&mut self, peer: NodeId) {
-        self.seen.faulty_disks.on_restarted(peer);
-        self.seen.broken_disks.on_alive(peer);
-    }
-
     /// Drops the reports of full disks that have expired. Returns whether this node must repeat its own.
     pub(crate) fn check_space(&mut self, interval: Duration, now: Instant) -> bool {
         let reported_at = &mut self.seen.full_disks.reported_at;
@@ -61,13 +55,11 @@ impl Health {
     }
 
     /// Measures the local disk, and compares it with those of the peers.
-    pub(crate) fn check_disks(&mut self, config: &Config, holds_data: impl Fn(NodeId) -> bool, now: Instant) {
-        let lifetime = check_interval(config).times(REPORT_INTERVALS);
+    pub(crate) fn check_disks(&mut self, config: &Config, now: Instant) {
+        let lifetime = report_lifetime(config.request_timeout);
         self.seen.faulty_disks.reports.retain(|_, (_, at)| now < *at + lifetime);
         self.measure_disk(config, now);
-        self.compare_disks(config, now);
-        self.seen.is_disk_avoided =
-            self.has_faulty_disk(self.me) && (!self.can_store(self.me) || self.is_outvoted(holds_data));
+        self.compare_disks(now);
     }
 
     /// Returns whether the checks must go on. If not, forgets the last measurement, which a later report must not be
@@ -126,10 +118,6 @@ impl Health {
         !self.can_store(self.me)
     }
 
-    pub(crate) fn faulty_disks(&self) -> impl Iterator<Item = NodeId> {
-        self.seen.faulty_disks.members()
-    }
-
     /// Returns whether a peer's disk is much better than the local one.
     pub(crate) fn has_better_disk(&self, peer: NodeId) -> bool {
         self.seen.faulty_disks.is_better_than_local(peer)
@@ -170,16 +158,10 @@ impl Health {
         disks.contrary_checks > 0 || known.any(|health| matches!(health, DiskHealth::Slow(_)))
     }
 
-    fn compare_disks(&mut self, config: &Config, now: Instant) {
+    fn compare_disks(&mut self, now: Instant) {
         let Observations { faulty_disks, broken_disks, .. } = &mut self.seen;
         faulty_disks.compare(self.me);
-        broken_disks.replace(faulty_disks.broken(self.me, config.request_timeout), now);
-    }
-
-    /// Returns whether most members with data have a much better disk. A load balancer may not know the others yet.
-    fn is_outvoted(&self, holds_data: impl Fn(NodeId) -> bool) -> bool {
-        let peers = || self.seen.faulty_disks.reports.keys().filter(|peer| holds_data(**peer));
-        2 * peers().filter(|peer| self.has_better_disk(**peer)).count() > peers().count() + 1
+        broken_disks.replace(faulty_disks.broken(self.me, self.timeouts.request), now);
     }
 
     fn measure_disk(&mut self, config: &Config, now: Instant) {

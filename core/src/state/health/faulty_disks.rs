@@ -1,4 +1,4 @@
-//! The members whose disk has failed, hangs or is much slower than others; see `protocol/disk_health.rs`.
+//! The members whose disk has failed, hangs or is much slower than others; see `protocol/health_reports.rs`.
 
 use crate::io::message::DiskHealth;
 use crate::types::config::Config;
@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 /// A slow disk is faulty only beside one that is this many times faster. Equal disks differ by a factor of two, because
 /// a write may wait for the batch in flight.
 const FAULTY_FACTOR: u64 = 4;
+/// The lifetime of a peer's report, in check intervals.
+const REPORT_INTERVALS: u64 = 6;
 
 /// Like reachability, this view guides routing and proposals, and never affects correctness.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,6 +28,11 @@ pub(crate) struct FaultyDisks {
 /// Returns the interval between checks of the disk.
 pub(crate) fn check_interval(config: &Config) -> Duration {
     Duration::from_micros(config.request_timeout.as_micros().div_ceil(4))
+}
+
+/// Returns how long a peer's report counts. It is repeated at every check.
+pub(super) fn report_lifetime(request_timeout: Duration) -> Duration {
+    Duration::from_micros(request_timeout.as_micros().div_ceil(4)).times(REPORT_INTERVALS)
 }
 
 impl FaultyDisks {

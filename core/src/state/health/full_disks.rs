@@ -1,4 +1,4 @@
-//! The members whose disk is full, as last reported; see `protocol/disk_space.rs`.
+//! The members whose disk is full, as last reported; see `protocol/health_reports.rs`.
 
 use crate::types::id::NodeId;
 use crate::types::time::Instant;

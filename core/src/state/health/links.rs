@@ -1,10 +1,8 @@
 //! What [`Health`] learns of the links to the peers, and what it answers about them.
 
 use super::Health;
-use super::link_queues::Timing;
 use crate::cluster::quorum::Tally;
-use crate::types::id::{NodeId, PartitionRef, RequestId};
-use crate::types::limits::Limits;
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::time::{Duration, Instant};
 
 /// The transport reports an answer to its heartbeats about once per second.
@@ -21,7 +19,7 @@ impl Health {
     pub(crate) fn on_peer_lost(&mut self, peer: NodeId) {
         self.seen.reachability.mark_unreachable(peer);
         self.seen.one_way_peers.disconnected.insert(peer);
-        self.seen.link_queues.on_peer_lost(peer);
+        self.forget_queue(peer);
     }
 
     pub(crate) fn on_peer_back(&mut self, peer: NodeId) {
@@ -32,6 +30,10 @@ impl Health {
     pub(crate) fn on_round_trip(&mut self, peer: NodeId, round_trip: Duration, now: Instant) {
         self.seen.round_trips.on_sample(peer, round_trip);
         self.seen.heartbeat_answers.insert(peer, now);
+        // A heartbeat overtakes the queue, but not the data that the connection has already taken from it.
+        if self.queue_delay(peer, now) == Duration::ZERO {
+            self.seen.penalties.on_round_trip(peer, round_trip, self.timeouts.election, now);
+        }
     }
 
     /// Records that a member has not answered a request in time.
@@ -56,26 +58,6 @@ impl Health {
     pub(crate) fn on_declared_alive(&mut self, member: NodeId) {
         self.seen.reachability.on_member_state(member, false);
         self.seen.outages.on_alive(member);
-    }
-
-    pub(crate) fn on_value_sent(
-        &mut self,
-        peer: NodeId,
-        request: RequestId,
-        bytes: usize,
-        timing: Timing,
-        limits: &Limits,
-    ) {
-        self.seen.link_queues.on_sent(peer, request, bytes, timing, limits);
-    }
-
-    pub(crate) fn on_value_received(&mut self, peer: NodeId, request: RequestId, others_due_at: Instant) {
-        self.seen.link_queues.on_answered(peer, request, others_due_at);
-    }
-
-    /// Returns the peers to which the value of a request may still be on its way, each with the time at which it is overdue.
-    pub(crate) fn awaiting_value(&self, request: RequestId, now: Instant) -> impl Iterator<Item = (NodeId, Instant)> {
-        self.seen.link_queues.awaiting(request, now)
     }
 
     /// Returns whether a message to a member is worth sending.

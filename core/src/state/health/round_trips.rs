@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The lowest rate between regions, in bytes per second, at which data in transit is not taken for lost.
-pub(crate) const REMOTE_RATE_MIN: u64 = 250_000;
+const REMOTE_RATE_MIN: u64 = 250_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Samples", into = "Samples")]

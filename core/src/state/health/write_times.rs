@@ -20,13 +20,15 @@ impl WriteTimes {
         self.pending.push_back((token.number, now));
     }
 
-    pub(super) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome, now: Instant) {
+    /// Returns the time of a write that has waited for the disk.
+    pub(super) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome, now: Instant) -> Option<Duration> {
         match (outcome, self.pending.front()) {
             (StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. }, _) => {}
             (StoreOutcome::Applied { .. }, Some(&(oldest, issued_at))) if oldest == token.number => {
                 self.pending.pop_front();
                 self.last = now.since(issued_at);
                 self.last_completed_at = now;
+                return Some(self.last);
             }
             // A write that fails, or completes out of order, has not waited for the disk.
             (StoreOutcome::Applied { .. } | StoreOutcome::Failed { .. }, _) => {
@@ -35,6 +37,7 @@ impl WriteTimes {
                 }
             }
         }
+        None
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -171,7 +171,7 @@ impl Status {
     }
 
     /// Returns the name and result of each readiness check, in the order in which they pass during startup.
-    fn checks(&self) -> [(&'static str, bool); 8] {
+    fn checks(&self) -> [(&'static str, bool); 9] {
         let (state, impairments) = (self.metrics.node_state(), self.metrics.impairments());
         [
             ("storage-open", self.storage_open.load(Ordering::Relaxed)),
@@ -180,6 +180,7 @@ impl Status {
             ("joined", state == NodeState::Draining || self.metrics.is_ready_for_clients()),
             ("disk-working", !impairments.limits.is_disk_avoided),
             ("links-fast", !impairments.are_own_links_slow),
+            ("not-stalling", !impairments.has_own_stalls),
             ("event-loop-running", self.is_alive(Instant::now())),
             ("not-draining", !self.draining.load(Ordering::Relaxed) && !self.cluster().has_handed_over()),
         ]

@@ -105,6 +105,7 @@ fn check_without(
     causes.extend(impaired.full_disks.iter().map(|name| format!("{name} has a full disk")));
     causes.extend(impaired.faulty_disks.iter().map(|name| format!("{name} has a failed, hung or slow disk")));
     causes.extend(impaired.slow_links.iter().map(|name| format!("{name} has a slow link")));
+    causes.extend(impaired.stalling.iter().map(|(name, _)| format!("{name} keeps stalling")));
 
     let failures = failures(&serving, &impaired.limits);
     if failures.is_empty() {

@@ -136,7 +136,7 @@ impl Driver {
             Body::ReplicaReply(_) => {}
             other => traffic::count(other, Direction::Out, to, self.node.cluster(), &self.cluster.metrics),
         }
-        self.peers.send(to, message);
+        self.peers.send(to, message, self.now.monotonic);
     }
 
     #[inline(always)]

@@ -130,6 +130,9 @@ impl Driver {
         self.engine.collect(&mut self.completions)?;
         // The node must know of a damaged value before it gets the outcome of the scan that has found it.
         self.exchange_disk_states();
+        for report in self.peers.report_queues(self.now.monotonic) {
+            self.feed(report);
+        }
         self.node.end_batch();
         if self.node.next_deadline().is_some_and(|deadline| deadline <= self.now.monotonic) {
             self.feed(Input::Tick);

@@ -4,6 +4,9 @@
 //! into frames when they are queued. Each write takes one batch, one frame, or both if they fit together. A control
 //! message therefore never waits behind more than 64 KiB, which is asserted for every write.
 //!
+//! A message whose request has expired is dropped unless its first byte has been written. A batch is dropped once all its
+//! messages have expired. The node gets a report of the backlog, and refuses writes before the queue is full.
+//!
 //! State: the queued batches and frames, and the bytes currently being written, whose order is fixed. A message that
 //! exceeds the byte limit is dropped and counted. That is safe because the protocols tolerate message loss and resend.
 
@@ -12,8 +15,10 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_core::io::message::Message;
+use quorate_core::io::input::{Backlog, SendQueue};
+use quorate_core::io::message::{Class, Message};
 use quorate_core::types::id::ClusterId;
+use quorate_core::types::time::Instant;
 use quorate_core::wire::{self, Batch, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 
 use super::queue_budget::{QueueBudget, QueueShare};
@@ -23,7 +28,23 @@ const AHEAD_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// A batch of this size accepts no more small messages, so that with its last message it stays within the maximum frame
 /// size.
-const BATCH_BYTES: usize = AHEAD_BYTES_MAX - Priority::SMALL_BYTES_MAX - (1 << 10);
+const BATCH_BYTES: usize = AHEAD_BYTES_MAX - Class::SMALL_BYTES_MAX - (1 << 10);
+
+/// The expiry time of what must be sent however late.
+const NEVER: Instant = Instant::from_micros(u64::MAX);
+
+/// When the first of some messages was queued, and when the last of them expires.
+#[derive(Clone, Copy, Debug, Default)]
+struct Span {
+    queued_at: Instant,
+    expires_at: Instant,
+}
+
+impl Span {
+    fn of(message: &Message, now: Instant) -> Self {
+        Self { queued_at: now, expires_at: message.body.lifetime().map_or(NEVER, |lifetime| now + lifetime) }
+    }
+}
 
 /// The send queue for one peer. See the module documentation.
 #[derive(Debug)]
@@ -34,14 +55,20 @@ pub(super) struct Outbox {
     /// The latest heartbeat, until it is written.
     heartbeat: Bytes,
     control: BytesMut,
-    small: VecDeque<BytesMut>,
+    small: VecDeque<(BytesMut, Span)>,
     /// The newest small messages, which will share one frame.
     shared_frame: Batch,
+    shared_span: Span,
     /// An empty buffer, kept for the next batch.
     spare: BytesMut,
-    bulk: VecDeque<Frame>,
-    /// Bytes in `small` and `bulk`.
-    queued_bytes: usize,
+    /// The remaining frames of each large message.
+    bulk: VecDeque<(VecDeque<Frame>, Span)>,
+    small_bytes: usize,
+    bulk_bytes: usize,
+    /// Nothing in `small` or `bulk` expires before this time.
+    next_expiry: Instant,
+    /// Bytes written since the last report.
+    sent_bytes: u64,
     /// The bytes being written. `active_frame` follows them.
     active: BytesMut,
     active_frame: Option<Frame>,
@@ -63,9 +90,13 @@ impl Outbox {
             control: BytesMut::new(),
             small: VecDeque::new(),
             shared_frame: Batch::default(),
+            shared_span: Span::default(),
             spare: BytesMut::new(),
             bulk: VecDeque::new(),
-            queued_bytes: 0,
+            small_bytes: 0,
+            bulk_bytes: 0,
+            next_expiry: NEVER,
+            sent_bytes: 0,
             active: BytesMut::new(),
             active_frame: None,
             frame_is_next: false,
@@ -80,14 +111,19 @@ impl Outbox {
     }
 
     /// Like [`Self::push`], but lets small messages share a frame.
-    pub(super) fn push_batched(&mut self, message: &Message) -> usize {
+    pub(super) fn push_batched(&mut self, message: &Message, now: Instant) -> usize {
         if self.shared_frame.is_full() {
             self.finish_shared_frame();
         }
-        let before = self.shared_frame.len();
+        let (before, was_empty) = (self.shared_frame.len(), self.shared_frame.is_empty());
         if !(self.has_room(Batch::MESSAGE_BYTES_MAX) && self.shared_frame.push(message)) {
-            return self.push(message);
+            return self.push(message, now);
         }
+        let span = Span::of(message, now);
+        if was_empty {
+            self.shared_span = span;
+        }
+        self.shared_span.expires_at = self.shared_span.expires_at.max(span.expires_at);
         self.shared_frame.len() - before
     }
 
@@ -97,14 +133,15 @@ impl Outbox {
 
     fn finish_shared_frame(&mut self) {
         if !self.shared_frame.is_empty() {
-            self.queued_bytes += self.shared_frame.len();
-            self.shared_frame.finish(self.cluster, open_batch(&mut self.small, &mut self.spare));
+            self.small_bytes += self.shared_frame.len();
+            self.next_expiry = self.next_expiry.min(self.shared_span.expires_at);
+            self.shared_frame.finish(self.cluster, open_batch(&mut self.small, &mut self.spare, self.shared_span));
             self.share.set(self.len());
         }
     }
 
     /// Queues a message and returns its size on the wire. If the outbox is full, drops the message and returns 0.
-    fn push(&mut self, message: &Message) -> usize {
+    fn push(&mut self, message: &Message, now: Instant) -> usize {
         // Each message gets its own stream number, because other messages may be written between two frames of a large
         // one.
         self.stream = self.stream.wrapping_add(1).max(1);
@@ -114,17 +151,19 @@ impl Outbox {
             self.dropped += 1;
             return 0;
         }
+        let span = Span::of(message, now);
+        self.next_expiry = self.next_expiry.min(span.expires_at);
         match encoded.priority() {
             Priority::Control => append(&mut self.control, encoded.chunks()),
             Priority::Small => {
                 self.finish_shared_frame();
-                self.queued_bytes += bytes;
+                self.small_bytes += bytes;
                 // Copying a small value is cheaper than passing two more buffers to the kernel.
-                append(open_batch(&mut self.small, &mut self.spare), encoded.chunks());
+                append(open_batch(&mut self.small, &mut self.spare, span), encoded.chunks());
             }
             Priority::Bulk => {
-                self.queued_bytes += bytes;
-                self.bulk.extend(encoded.into_frames());
+                self.bulk_bytes += bytes;
+                self.bulk.push_back((encoded.into_frames().into_iter().collect(), span));
             }
         }
         self.share.set(self.len());
@@ -143,9 +182,36 @@ impl Outbox {
         self.heartbeat.len()
             + self.control.len()
             + self.shared_frame.len()
-            + self.queued_bytes
+            + self.small_bytes
+            + self.bulk_bytes
             + self.active.len()
             + active_frame
+    }
+
+    /// Drops the messages that have expired, and describes the rest.
+    pub(super) fn report(&mut self, now: Instant) -> SendQueue {
+        self.finish_shared_frame();
+        if now >= self.next_expiry {
+            self.drop_expired(now);
+        }
+        let backlog = |bytes: usize, span: &Span| Backlog { bytes: bytes as u64, age: now.since(span.queued_at) };
+        SendQueue {
+            small: self.small.front().map(|(_, span)| backlog(self.small_bytes, span)),
+            large: self.bulk.front().map(|(_, span)| backlog(self.bulk_bytes, span)),
+            sent_bytes: std::mem::take(&mut self.sent_bytes),
+            is_full: !self.has_room(self.len() / 4),
+        }
+    }
+
+    fn drop_expired(&mut self, now: Instant) {
+        self.small.retain(|(_, span)| now < span.expires_at);
+        self.bulk.retain(|(_, span)| now < span.expires_at);
+        self.small_bytes = self.small.iter().map(|(batch, _)| batch.len()).sum();
+        self.bulk_bytes = self.bulk.iter().flat_map(|(frames, _)| frames).map(Frame::len).sum();
+        self.share.set(self.len());
+
+        let spans = self.small.iter().map(|(_, span)| span).chain(self.bulk.iter().map(|(_, span)| span));
+        self.next_expiry = spans.map(|span| span.expires_at).min().unwrap_or(NEVER);
     }
 
     /// Returns the number of messages dropped so far because the outbox was full.
@@ -185,6 +251,7 @@ impl Outbox {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     self.advance(written);
+                    self.sent_bytes += written as u64;
                     self.share.set(self.len());
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
@@ -201,15 +268,15 @@ impl Outbox {
             return;
         }
         let batch = if self.frame_is_next { None } else { self.small.pop_front() };
-        if let Some(batch) = batch {
-            self.queued_bytes -= batch.len();
+        if let Some((batch, _)) = batch {
+            self.small_bytes -= batch.len();
             let emptied = std::mem::replace(&mut self.active, batch);
             self.spare = emptied;
         }
         let batch_bytes = self.active.len();
-        self.active_frame = self.bulk.pop_front_if(|frame| batch_bytes + frame.len() <= AHEAD_BYTES_MAX);
+        self.active_frame = self.take_frame(AHEAD_BYTES_MAX - batch_bytes);
         let frame_bytes = self.active_frame.as_ref().map_or(0, Frame::len);
-        self.queued_bytes -= frame_bytes;
+        self.bulk_bytes -= frame_bytes;
         self.frame_is_next = self.active_frame.is_none() && !self.bulk.is_empty();
         assert!(
             batch_bytes + frame_bytes <= AHEAD_BYTES_MAX,
@@ -221,6 +288,17 @@ impl Outbox {
             self.active.clear();
             std::mem::swap(&mut self.active, &mut self.control);
         }
+    }
+
+    fn take_frame(&mut self, bytes_max: usize) -> Option<Frame> {
+        let (frames, span) = self.bulk.front_mut()?;
+        let frame = frames.pop_front_if(|frame| frame.len() <= bytes_max)?;
+        // The peer would wait for the rest.
+        span.expires_at = NEVER;
+        if frames.is_empty() {
+            self.bulk.pop_front();
+        }
+        Some(frame)
     }
 
     fn advance(&mut self, mut written: usize) {
@@ -245,11 +323,13 @@ impl Outbox {
 }
 
 /// Returns the batch that takes the next small frame.
-fn open_batch<'a>(batches: &'a mut VecDeque<BytesMut>, spare: &mut BytesMut) -> &'a mut BytesMut {
-    if batches.back().is_none_or(|batch| batch.len() >= BATCH_BYTES) {
-        batches.push_back(std::mem::take(spare));
+fn open_batch<'a>(batches: &'a mut VecDeque<(BytesMut, Span)>, spare: &mut BytesMut, added: Span) -> &'a mut BytesMut {
+    if batches.back().is_none_or(|(batch, _)| batch.len() >= BATCH_BYTES) {
+        batches.push_back((std::mem::take(spare), added));
     }
-    batches.back_mut().expect("a batch was just added")
+    let (batch, span) = batches.back_mut().expect("a batch was just added");
+    span.expires_at = span.expires_at.max(added.expires_at);
+    batch
 }
 
 fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
@@ -263,7 +343,7 @@ mod tests {
         Body, HintTargets, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule,
     };
     use quorate_core::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
-    use quorate_core::types::time::{Duration, Instant, WallTime};
+    use quorate_core::types::time::{Duration, WallTime};
     use quorate_core::types::version::{Content, Hlc, Record, Version};
     use quorate_core::wire::{Decoder, Limits};
 
@@ -324,7 +404,7 @@ mod tests {
         for per_call in [7, 5_000, 1 << 20] {
             let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
             let sent = [store(1, 10), store(2, 200_000), control_message(), store(3, 20_000), store(4, 0)];
-            assert!(sent.iter().all(|message| outbox.push(message) > 0));
+            assert!(sent.iter().all(|message| outbox.push(message, Instant::ZERO) > 0));
             let mut written = Vec::new();
             while !outbox.write(socket(&mut written, per_call, &mut 100_000)).unwrap() {}
             assert_eq!(outbox.len(), 0);
@@ -340,7 +420,8 @@ mod tests {
         let mut outbox = Outbox::new(CLUSTER, 200_000, &Arc::default());
         for _ in 0..2 {
             let offered = (1..2_000).map(|counter| store(counter, if counter % 97 == 0 { 5_000 } else { 100 }));
-            let sent: Vec<Message> = offered.filter(|message| outbox.push_batched(message) > 0).collect();
+            let sent: Vec<Message> =
+                offered.filter(|message| outbox.push_batched(message, Instant::ZERO) > 0).collect();
             let (queued, mut written) = (outbox.len(), Vec::new());
             assert!((199_000..=200_000).contains(&queued), "{queued}");
             while !outbox.write(socket(&mut written, 777, &mut 10_000)).unwrap() {}
@@ -353,7 +434,7 @@ mod tests {
         let (heard, kept, wall) = (Instant::ZERO, Duration::ZERO, WallTime::default());
         let heartbeat = |micros| Heartbeat { sent: Instant::from_micros(micros), heard, kept, wall };
         let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
-        outbox.push(&control_message());
+        outbox.push(&control_message(), Instant::ZERO);
         outbox.push_heartbeat(&heartbeat(1));
         let bytes = outbox.len();
         outbox.push_heartbeat(&heartbeat(2));
@@ -369,14 +450,14 @@ mod tests {
     #[test]
     fn control_message_waits_for_at_most_one_frame() {
         let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
-        outbox.push(&store(1, 1 << 20));
+        outbox.push(&store(1, 1 << 20), Instant::ZERO);
         let (mut written, mut first) = (Vec::new(), 10);
         assert!(
             !outbox.write(socket(&mut written, usize::MAX, &mut first)).unwrap(),
             "the socket fills up immediately"
         );
-        outbox.push(&control_message());
-        outbox.push(&store(2, 100));
+        outbox.push(&control_message(), Instant::ZERO);
+        outbox.push(&store(2, 100), Instant::ZERO);
         while !outbox.write(socket(&mut written, usize::MAX, &mut 1_000)).unwrap() {}
         let arrived = decoded(&written);
         assert_eq!(arrived, [control_message(), store(2, 100), store(1, 1 << 20)]);
@@ -404,13 +485,13 @@ mod tests {
         ) {
             let mut outbox = Outbox::new(CLUSTER, 64 << 20, &Arc::default());
             for (counter, bytes) in sizes.iter().enumerate() {
-                outbox.push(&store(counter as u64 + 1, *bytes));
+                outbox.push(&store(counter as u64 + 1, *bytes), Instant::ZERO);
             }
             let (mut written, mut budget) = (Vec::new(), written_before);
             let _ = outbox.write(socket(&mut written, usize::MAX, &mut budget)).unwrap();
             let before = written.len();
             let encoded = wire::encode(CLUSTER, outbox.stream + 1, &control_message()).into_bytes();
-            let urgent = outbox.push(&control_message());
+            let urgent = outbox.push(&control_message(), Instant::ZERO);
             while !outbox.write(socket(&mut written, usize::MAX, &mut 50_000)).unwrap() {}
             let at = written.windows(urgent).position(|window| *window == encoded[..]).expect("the control message was written");
             proptest::prop_assert!(at <= before + AHEAD_BYTES_MAX, "{} bytes were written ahead of the control message", at - before);
@@ -419,17 +500,40 @@ mod tests {
     }
 
     #[test]
+    fn expired_messages_are_dropped_unless_they_have_begun() {
+        let at = |millis: u64| Instant::from_micros(millis * 1_000);
+        let mut outbox = Outbox::new(CLUSTER, 16 << 20, &Arc::default());
+        let mut written = Vec::new();
+        outbox.push(&store(1, 200_000), at(0));
+        assert!(!outbox.write(socket(&mut written, usize::MAX, &mut 10)).unwrap());
+        for (counter, bytes, millis) in [(2, 100_000, 0), (3, 10, 0), (4, 100_000, 500)] {
+            outbox.push_batched(&store(counter, bytes), at(millis));
+        }
+
+        let before = outbox.report(at(899));
+        assert_eq!((before.small.unwrap().age, before.sent_bytes), (Duration::from_millis(899), 10));
+        let after = outbox.report(at(900));
+        assert_eq!((after.small, after.sent_bytes), (None, 0));
+        assert!((100_000..101_000).contains(&(before.large.unwrap().bytes - after.large.unwrap().bytes)));
+
+        assert!(outbox.write(socket(&mut written, usize::MAX, &mut 1_000_000)).unwrap());
+        assert_eq!(decoded(&written), [store(1, 200_000), store(4, 100_000)]);
+        assert_eq!((outbox.report(at(901)).large, outbox.len()), (None, 0));
+    }
+
+    #[test]
     fn full_outbox_drops_and_counts_messages() {
         let mut outbox = Outbox::new(CLUSTER, 100_000, &Arc::default());
         for counter in 0..10 {
-            outbox.push(&store(counter, 30_000));
+            outbox.push(&store(counter, 30_000), Instant::ZERO);
         }
         assert_eq!(outbox.dropped(), 7);
+        assert!(outbox.report(Instant::ZERO).is_full);
         assert!(outbox.len() <= 100_000);
         outbox.clear();
         assert_eq!(outbox.len(), 0);
         assert_eq!(outbox.dropped(), 7, "clearing keeps the drop count");
-        outbox.push(&control_message());
+        outbox.push(&control_message(), Instant::ZERO);
         let mut written = Vec::new();
         assert!(outbox.write(socket(&mut written, usize::MAX, &mut 1_000)).unwrap());
         assert_eq!(decoded(&written), [control_message()], "nothing queued before the clear is sent");
@@ -441,13 +545,16 @@ mod tests {
         let mut stalled: Vec<Outbox> = (0..100).map(|_| Outbox::new(CLUSTER, 1 << 20, &budget)).collect();
         let mut healthy = Outbox::new(CLUSTER, 1 << 20, &budget);
         let fill = |outbox: &mut Outbox| {
-            while outbox.push(&store(1, 10_000)) > 0 {}
+            while outbox.push(&store(1, 10_000), Instant::ZERO) > 0 {}
             outbox.len()
         };
         let total: usize = stalled.iter_mut().map(fill).sum();
         assert!((4 << 20..9 << 20).contains(&total), "{total}");
-        assert!(healthy.push(&store(1, 500_000)) > 0, "an empty queue accepts a message larger than its share");
-        assert_eq!(healthy.push(&control_message()), 0);
+        assert!(
+            healthy.push(&store(1, 500_000), Instant::ZERO) > 0,
+            "an empty queue accepts a message larger than its share"
+        );
+        assert_eq!(healthy.push(&control_message(), Instant::ZERO), 0);
 
         // Bytes return to the budget when they are written, and when the connection or the peer is gone.
         for outbox in &mut stalled[..4] {

@@ -11,6 +11,7 @@ pub(crate) mod deployment;
 mod domains;
 mod faults;
 pub(crate) mod frontend;
+mod gray;
 pub(super) mod half_failed;
 mod old_disk;
 mod restore;
@@ -24,6 +25,7 @@ use super::GenerateOptions;
 use super::Scenario;
 use crate::rng::{Purpose, Stream};
 use churn::has_churn;
+use gray::is_gray;
 use old_disk::has_old_disk;
 use quorate_core::types::config::{Config, server_defaults};
 use quorate_core::types::keyspace::Mode;
@@ -126,6 +128,7 @@ pub(super) fn has_theme(seed: u64) -> bool {
         || has_churn(seed)
         || has_old_disk(seed)
         || has_suspended_reader(seed)
+        || is_gray(seed)
 }
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
@@ -140,6 +143,10 @@ pub(super) fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
 
     if has_suspended_reader(seed) && options.is_unrestricted() {
         return suspend::generate(seed, options);
+    }
+
+    if is_gray(seed) && options.is_unrestricted() {
+        return gray::generate(seed, options);
     }
 
     if half_failed::is_half_failed(seed) && !has_theme(seed) && options.is_unrestricted() {

@@ -21,6 +21,7 @@
 //! | chain_log.rs | chain keys with TTLs or transactions are linearizable, and their values expire on time |
 //! | scans.rs | a scan lists each key that is present throughout exactly once, and none that was deleted before it |
 //! | load.rs | the bytes of writes in flight at a node are bounded |
+//! | recovery.rs | service returns after a burst, and does without a member that keeps stalling |
 //! | hints.rs | hint storage is bounded |
 //! | repair_rate.rs | missed writes are sent no faster than the receiver allows |
 //! | traffic.rs | no message storm after healing, and little traffic from idle nodes |
@@ -64,6 +65,7 @@ pub(super) mod quorums;
 pub(super) mod raft_safety;
 pub(super) mod read_modify_write;
 pub(super) mod rebuild;
+pub(super) mod recovery;
 pub(super) mod regions;
 pub(super) mod repair_rate;
 pub(super) mod replies;

@@ -5,7 +5,7 @@
 //! a frequent protocol could hide another that sends ten times too much.
 
 use crate::oracle::property::{CheckResult, Property, fail_check};
-use quorate_core::io::message::{ChainKind, ConfigLogKind, Kind, StreamKind};
+use quorate_core::io::message::{ChainKind, ConfigLogKind, DiskKind, Kind, StreamKind};
 use quorate_core::types::keyspace::Versions;
 use quorate_traces::{Cluster, Timeouts};
 use serde::{Deserialize, Serialize};
@@ -33,13 +33,17 @@ const HEALING_FACTOR: u64 = 5;
 /// (`MESSAGES_PER_GOSSIP_PERIOD`).
 const GOSSIP_PERIODS: u64 = 3;
 const MESSAGES_PER_GOSSIP_PERIOD: u64 = 30;
+/// The election timeouts for which a member that has stalled is still accused, and the reports per request timeout.
+const ACCUSATION_TIMEOUTS: u64 = 100;
+const REPORTS_PER_TIMEOUT: u64 = 4;
 /// The number of client requests that may stay open long after healing.
 const OPEN_REQUESTS_MAX: u64 = 3;
 /// The average size allowed for a message that carries no values, in bytes.
 const AVERAGE_MESSAGE_BYTES: u64 = 200;
 
 /// The periodic protocols, in the order of their counters in [`MessageCounts`].
-const PERIODIC_PROTOCOLS: [&str; 5] = ["membership", "repair", "the config log", "leases", "elections"];
+const PERIODIC_PROTOCOLS: [&str; 6] =
+    ["membership", "repair", "the config log", "leases", "elections", "health reports"];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct TrafficOracle {
@@ -51,6 +55,7 @@ pub(crate) struct TrafficOracle {
     election: u64,
     lease: u64,
     resend: u64,
+    request: u64,
     /// The number of partitions for which a node may be retrying requests at once.
     partitions: u64,
     /// The budget of control messages after a lost disk has been rebuilt. For each partition of each of two groups,
@@ -91,6 +96,7 @@ impl MessageCounts {
             Kind::ConfigLog(ConfigLogKind::Heartbeat | ConfigLogKind::Heard) => Some(2),
             Kind::ConfigLog(ConfigLogKind::AskLease | ConfigLogKind::Lease) => Some(3),
             Kind::ConfigLog(ConfigLogKind::RequestVote | ConfigLogKind::Vote) => Some(4),
+            Kind::Disk(DiskKind::Space) => Some(5),
             _ => None,
         };
         *protocol.map_or(&mut self.others, |at: usize| &mut self.periodic[at]) += 1;
@@ -121,11 +127,11 @@ impl TrafficOracle {
         // A returning node rejoins the chain of each partition separately.
         let has_chains = cluster.keyspaces.iter().any(|space| space.mode.rules().versions == Versions::Head);
         let partitions = if has_chains { cluster.partitions.into() } else { 1 };
-        let &Timeouts { probe, repair, election, resend, .. } = timeout;
+        let &Timeouts { probe, repair, election, resend, request, .. } = timeout;
         let lease = crate::node_settings::shortest_lease(timeout);
         let (nodes, keys, rebuild_messages) =
             (nodes as u64, keys as u64, 6 * nodes as u64 * u64::from(cluster.partitions));
-        Self { nodes, keys, probe, repair, election, lease, resend, partitions, rebuild_messages }
+        Self { nodes, keys, probe, repair, election, lease, resend, request, partitions, rebuild_messages }
     }
 
     /// Returns each periodic protocol's budget for `span` microseconds: twice its expected requests and replies.
@@ -145,6 +151,7 @@ impl TrafficOracle {
             each(self.election, heartbeats),
             each(self.lease, HEARTBEATS_PER_TIMEOUT * self.nodes),
             candidacies,
+            each(self.request / REPORTS_PER_TIMEOUT, self.nodes * (self.nodes - 1) / 2),
         ]
     }
 
@@ -164,6 +171,9 @@ impl TrafficOracle {
         let mut allowed = self.periodic_budgets(span);
         let gossip_time = (GOSSIP_PERIODS * self.probe).saturating_sub(healed).min(span);
         allowed[0] += (MESSAGES_PER_GOSSIP_PERIOD * self.nodes * gossip_time).checked_div(self.probe).unwrap_or(0);
+        if healed > ACCUSATION_TIMEOUTS * self.election + self.request {
+            allowed[5] = 0;
+        }
         // Equal replicas exchange one request and one reply.
         allowed[1] += 2 * comparisons;
         // A newly admitted node requests all its partitions at once, possibly from a peer that does not know it yet.

@@ -20,18 +20,25 @@ impl Assessment<'_> {
             serving.iter().copied().filter(|node| nodes.contains(node) && self.has_space(*node)).collect();
         let minimum = self.replicas().old_replicas().count().min(conditions.chain_members_min.into());
 
+        let despite_slowness = minimum.max(2).min(self.replicas().old_replicas().count());
+
         // A member that answers late stays if the chain needs it, and even reads then wait for it.
         let is_late =
             |node: &usize| conditions.machines[*node].slow_links != 0 || conditions.machines[*node].is_charged;
         let has_late_member = self.replicas().replicas().any(|slot| is_late(&index(slot.node)));
-        let needed = if request.is_read && !has_late_member { 1 } else { minimum };
+        let needed = match (has_late_member, request.is_read) {
+            (true, _) => despite_slowness,
+            (false, true) => 1,
+            (false, false) => minimum,
+        };
         let is_noticed = !members(self.cluster).any(|node| conditions.has_mild_lag(node));
 
         usable.len() >= needed
             && (is_noticed || self.ignores(Exemption::MildSlowness))
             && (self.is_relayed_to(&usable) || self.ignores(Exemption::CutLinks))
             && (!request.has_ttl || self.has_head_with_right_clock(&usable, minimum))
-            && (self.is_chain_fast_enough(&nodes, usable.len() >= minimum) || self.ignores(Exemption::SlowHardware))
+            && (self.is_chain_fast_enough(&nodes, usable.len() >= despite_slowness)
+                || self.ignores(Exemption::SlowHardware))
     }
 
     /// Returns the nodes around the coordinator that can serve in a chain, if they can remove the others from it.

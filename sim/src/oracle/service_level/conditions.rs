@@ -95,6 +95,10 @@ pub(super) struct Conditions {
     /// Whether a link has been slow, and whether a machine has been charged with a fault.
     pub(super) had_slow_link: bool,
     pub(super) had_charge: bool,
+    /// The longest that any disk has taken for a batch.
+    longest_sync: u64,
+    /// The number of times that a fault has begun or ended.
+    changes: u32,
 }
 
 impl Conditions {
@@ -127,6 +131,8 @@ impl Conditions {
             had_other_fault: false,
             had_slow_link: false,
             had_charge: false,
+            longest_sync: 0,
+            changes: 0,
         })
     }
 
@@ -152,7 +158,9 @@ impl Conditions {
             let changed = (0..count).filter(|peer| (before.links ^ after.links) >> peer & 1 == 1);
             changed.for_each(|peer| self.linked_at[node][peer] = at);
         }
+        self.changes += u32::from(!self.machines.is_empty());
         (self.machines, self.since) = (machines, at);
+        self.longest_sync = self.machines.iter().map(|it| it.sync).fold(self.longest_sync, u64::max);
 
         self.had_slow_link |= self.machines.iter().any(|it| it.slow_links != 0);
         self.had_charge |= self.machines.iter().any(|it| it.is_charged);
@@ -171,6 +179,19 @@ impl Conditions {
     /// Returns whether a node or link that counts as dead has always been so. Only then is it sure to do nothing.
     pub(super) fn is_exact(&self) -> bool {
         !self.had_slow_link && !self.had_charge
+    }
+
+    /// Returns whether some disks have been slow, but each write has been far within the timeout, and nothing else has failed.
+    pub(super) fn has_only_slow_disks(&self) -> bool {
+        !self.were_slow.is_empty()
+            && 4 * self.longest_sync < self.timeouts.request
+            && self.is_exact()
+            && !self.had_other_fault
+    }
+
+    /// Returns whether three faults have come and gone, so that a member may count as one that keeps stalling.
+    pub(super) fn had_repeated_faults(&self) -> bool {
+        self.changes >= 6
     }
 
     /// Returns whether both nodes, and the link between them, have been as they are for long enough before `at`.

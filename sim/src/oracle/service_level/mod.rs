@@ -179,6 +179,10 @@ impl Oracles {
                 found.checked.insert(Property::StableLayout);
                 oracle.chain_links.on_applied(at, &oracle.conditions, node, cluster);
                 found.record(None, None, oracle.on_configured(at, cluster));
+                if oracle.conditions.has_only_slow_disks() {
+                    found.checked.insert(Property::SlowChainKeepsTwo);
+                    found.record(None, None, slow_members::check_chain_lengths(cluster));
+                }
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
             ServiceEvent::AcceptsOldDisk { .. } if !oracle.conditions.is_exact() => {}
@@ -206,7 +210,7 @@ impl ServiceLevelOracle {
             && (plan.slow_reads, plan.read_errors_per_million, plan.triggers.len()) == (None, None, 0)
             && (plan.layout.is_none() || has_documented_timing(shape))
             && plan.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
-            && plan.send_queue_bytes.is_none()
+            && (plan.send_queue_bytes, plan.uplink_bandwidth) == (None, None)
             && plan.value_damage_per_million.is_none()
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;

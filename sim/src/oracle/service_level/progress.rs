@@ -200,9 +200,9 @@ impl Progress {
         if conditions.replicas_since > 0 { rounds.saturating_sub(passed) } else { 0 }
     }
 
-    /// Returns the time for which a chain may keep out a member whose disk was slow or full.
+    /// Returns the time for which a chain may keep out a member that has kept stalling, or whose disk was slow or full.
     pub(super) fn readmission_delay(&self, conditions: &Conditions) -> u64 {
-        if conditions.were_slow.is_empty() && conditions.were_full.is_empty() {
+        if conditions.were_slow.is_empty() && conditions.were_full.is_empty() && !conditions.had_repeated_faults() {
             0
         } else {
             SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election

@@ -4,6 +4,7 @@
 
 use super::conditions::{Conditions, index, members};
 use super::progress::{Progress, Work, leaving_replica};
+use crate::oracle::property::{CheckResult, Property, fail_check};
 use quorate_core::Service;
 use quorate_core::cluster::ClusterState;
 
@@ -39,4 +40,21 @@ impl Progress {
         }
         work
     }
+}
+
+/// Checks that every chain with several replicas has at least two members.
+pub(super) fn check_chain_lengths(cluster: &ClusterState) -> CheckResult {
+    for partition in cluster.each_partition().filter(|partition| cluster.is_chain(partition.group)) {
+        let replicas = cluster.replicas(partition.group, partition.id);
+        if let [only] = replicas.chain().serving[..]
+            && replicas.old_replicas().count() > 1
+        {
+            let message = format!(
+                "the chain of {} {} has only {only}, although no member has failed",
+                partition.group, partition.id
+            );
+            return fail_check(Property::SlowChainKeepsTwo, message);
+        }
+    }
+    Ok(())
 }

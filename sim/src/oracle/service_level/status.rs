@@ -3,7 +3,7 @@
 //!
 //! Between a usable member and one that is surely of no use lies a range in which a node may say either.
 
-use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, index, members};
+use super::conditions::{Conditions, LOG_SETTLE_TIME, Machine, QUORUM_SETTLE_TIME, index, members};
 use super::domain_claims::{can_commit, served};
 use crate::oracle::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::Service;
@@ -134,14 +134,23 @@ fn check_disk_readiness(stable_for: u64, conditions: &Conditions, view: &StatusV
     fail_check(Property::DiskReadiness, format!("{} {problem}", node_id_at(node)))
 }
 
-/// Checks that a node is not ready if all its links are very slow, and that no link is called slow without a cause.
+/// Checks that a node is not ready if only its links are slow, and that no link is called slow without a cause.
 fn check_link_readiness(stable_for: u64, conditions: &Conditions, view: &StatusView<'_>) -> CheckResult {
     let (node, machine, slow) = (view.node, conditions.machines[view.node], &view.limits.slow_links);
+    let others = || (0..conditions.machines.len()).filter(move |&peer| peer != node);
     let is_behind_slow_links = machine.links == 1 << node
         && machine.slow_links.count_ones() > 1
-        && machine.lag.0 > conditions.timeouts.request / 2
-        && conditions.claims[node] == Service::Full;
-    let is_justified = |peer: &NodeId| conditions.machines[index(*peer)].slow_links != 0;
+        && !conditions.has_mild_lag(node)
+        && conditions.claims[node] == Service::Full
+        && others().all(|a| conditions.is_healthy(a) && others().all(|b| conditions.are_linked(a, b)));
+    // A majority finds it slow. If all links are alike, none has a faster one to compare with.
+    let is_justified = |peer: &NodeId| {
+        let has_fast_link = |(node, machine): (usize, &Machine)| machine.links & !(1 << node) != 0;
+        let Machine { links, slow_links, .. } = conditions.machines[index(*peer)];
+        slow_links != 0
+            && 2 * slow_links.count_ones() >= links.count_ones()
+            && conditions.machines.iter().enumerate().any(has_fast_link)
+    };
 
     let problem = match slow.iter().find(|peer| !is_justified(peer)) {
         _ if stable_for < QUORUM_SETTLE_TIME || !conditions.are_linked(node, node) => return Ok(()),

@@ -75,8 +75,8 @@ impl ExclusionOracle {
 
     fn check_proposal(&self, check: &Check<'_>, change: &PartitionChange) {
         let Step::Out { node } = change.step else { return };
-        // A member with a faulty disk has reported that itself.
-        if node == check.id || !check.cluster.is_chain(change.group) || check.knows_faulty_disk(node) {
+        // A pause looks like silence, but does not make one member slower than the others.
+        if node == check.id || !check.cluster.is_chain(change.group) || check.avoids(node) {
             return;
         }
         let half_timeout = check.view.config.election_timeout.as_micros().div_ceil(2);
@@ -84,10 +84,6 @@ impl ExclusionOracle {
             format!("receives nothing from any node, but blames {node}")
         });
         let was_paused = self.resumed_at.is_some_and(|at| check.now() < at + half_timeout);
-        // A pause looks like silence, but does not make one link slower than the others.
-        let has_slow_link = || check.view.node.write_limits().slow_links.contains(&node);
-        check.require(JustifiedExclusion, None, !was_paused || has_slow_link(), || {
-            format!("was paused itself, but blames {node}")
-        });
+        check.require(JustifiedExclusion, None, !was_paused, || format!("was paused itself, but blames {node}"));
     }
 }

@@ -177,7 +177,7 @@ struct ProcessOracles {
     move_abort: move_abort::MoveAbortOracle,
     voter_restraint: voter_restraint::VoterRestraintOracle,
     write_back: write_back::WriteBackOracle,
-    faulty_disks: Vec<NodeId>,
+    avoided: Vec<NodeId>,
     /// The last Raft entry that the process has written as the leader.
     last_written: Option<(Term, Epoch)>,
 }
@@ -195,7 +195,7 @@ struct Check<'a> {
     topics: topics::Topics,
     has_forced_recovery: bool,
     /// The disks that the node has taken for faulty before or after this step.
-    faulty_disks: Vec<NodeId>,
+    avoided: Vec<NodeId>,
     /// The last Raft entry that the node has written as the leader before this step.
     last_written: Option<(Term, Epoch)>,
     violations: RefCell<&'a mut ViolationSink>,
@@ -230,7 +230,7 @@ impl ProcessOracles {
         }
         check.notify(&mut self.raft_progress, |oracle| oracle.on_step(check));
         check.notify(&mut self.moves, |oracle| oracle.on_step(check));
-        check.notify(&mut self.peers, |oracle| oracle.on_input(check, &self.faulty_disks));
+        check.notify(&mut self.peers, |oracle| oracle.on_input(check));
         check.notify(&mut self.move_restraint, |oracle| oracle.on_step(check, &self.peers, &self.moves, restores));
         check.notify(&mut self.move_abort, |oracle| oracle.on_step(check, &self.peers));
         check.notify(&mut self.voter_restraint, |oracle| oracle.on_step(check, &self.peers));
@@ -279,17 +279,13 @@ impl Oracles {
         let input = input.filter(|_| foreign.is_none());
         let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
         let has_forced_recovery = recovery.has_begun();
-        let known = &mut processes[view.index].faulty_disks;
-        let mut faulty_disks = Vec::new();
-        if !known.is_empty() || view.node.knows_faulty_disks() {
-            let limits = view.node.write_limits();
-            faulty_disks = std::mem::replace(known, [limits.faulty_disks, limits.broken_disks].concat());
-            faulty_disks.extend_from_slice(known);
-        }
+        let known = &mut processes[view.index].avoided;
+        let mut avoided = std::mem::replace(known, view.node.avoided_members());
+        avoided.extend_from_slice(known);
         let topics = topics::of_step(input, effects);
         let check = &Check {
             topics,
-            faulty_disks,
+            avoided,
             last_written: processes[view.index].last_written,
             id,
             view,
@@ -393,9 +389,9 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns whether the node takes a member's disk for faulty. `peers.rs` checks that view itself.
-    fn knows_faulty_disk(&self, member: NodeId) -> bool {
-        self.faulty_disks.contains(&member)
+    /// Returns whether the node takes a member for slow, or its disk for broken. `peers.rs` and `service_level/status.rs` check that view.
+    fn avoids(&self, member: NodeId) -> bool {
+        self.avoided.contains(&member)
     }
 
     /// Returns whether a domain would get a majority of `set` that it lacks, if `to` took the place of `from`.

@@ -98,6 +98,6 @@ impl MoveOracle {
         let timeout = check.view.config.election_timeout.as_micros();
         let has_answered = self.answered.get(&node).is_some_and(|&(of, at)| of == term && check.now() < at + timeout);
         let is_voter = check.cluster.as_voter(node).is_some_and(|voter| self.voters.contains(&voter));
-        node == check.id || has_answered && is_voter && !self.down.contains(&node) && !check.knows_faulty_disk(node)
+        node == check.id || has_answered && is_voter && !self.down.contains(&node) && !check.avoids(node)
     }
 }

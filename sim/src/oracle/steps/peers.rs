@@ -27,24 +27,24 @@ impl Subscriber for Peers {
     const TOPICS: Topics = DISK | MEMBER_STATE;
 
     fn needs_step(&self, check: &Check<'_>) -> bool {
-        !self.silent.is_empty() || !check.faulty_disks.is_empty()
+        !self.silent.is_empty() || !check.avoided.is_empty()
     }
 }
 
 impl Peers {
-    /// Records what the node has learned before its decisions of this step. `faulty_disks` is its view after them.
-    pub(super) fn on_input(&mut self, check: &Check<'_>, faulty_disks: &[NodeId]) {
+    /// Records what the node has learned before its decisions of this step.
+    pub(super) fn on_input(&mut self, check: &Check<'_>) {
         if let Some(Input::Message { from: peer, .. } | Input::PeerBack { peer }) = check.input {
             self.silent.remove(peer);
         }
-        if let Some((peer, &Body::Disk(DiskMessage::Space { is_full, health }))) = check.received() {
+        if let Some((peer, &Body::Disk(DiskMessage::Space { is_full, health, .. }))) = check.received() {
             self.on_report(check, peer, is_full, health);
         }
         if let Some(Input::DiskFull(true)) = check.input {
             self.were_full.insert(check.id);
         }
 
-        for peer in faulty_disks.iter().filter(|peer| **peer != check.id) {
+        for peer in check.view.node.faulty_disks().iter().filter(|peer| **peer != check.id) {
             check.require_always(DiskReadiness, self.bad_disks.contains(peer), || {
                 format!("takes the disk of {peer} for faulty, which that node has not reported")
             });

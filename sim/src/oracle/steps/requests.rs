@@ -151,7 +151,7 @@ impl RequestOracle {
             return;
         }
         let is_in_doubt = |node: &NodeId| {
-            !self.prompt_at_arrival.contains(node) || check.knows_faulty_disk(*node) || self.distant.contains(node)
+            !self.prompt_at_arrival.contains(node) || check.avoids(*node) || self.distant.contains(node)
         };
         check.require(JustifiedFallback, None, keep_for.iter().any(is_in_doubt), || {
             format!("sends a write to the fallback {fallback}, although {keep_for:?} answer promptly")
@@ -164,7 +164,7 @@ impl RequestOracle {
             return;
         }
         let mut replicas = check.replicas(key).into_iter().flat_map(|all| all.old_replicas());
-        let is_fast = |node: NodeId| !check.knows_faulty_disk(node) && !self.distant.contains(&node);
+        let is_fast = |node: NodeId| !check.avoids(node) && !self.distant.contains(&node);
         let prompt = replicas.find(|slot| slot.counted && self.prompt.contains(&slot.node) && is_fast(slot.node));
         check.require(DelegateChoice, key, prompt.is_none(), || {
             format!("forwards a write to {chosen}, which has not answered the last, instead of {prompt:?}")

@@ -12,8 +12,8 @@ use quorate_core::cluster::KeyLocation;
 use quorate_core::io::effect::{ClientResponse, ClockNotice, HintNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::{Command, KeyRequest, Request};
 use quorate_core::io::message::{
-    Body, ChainAnswer, ChainMessage, ForwardMessage, ForwardOutcome, RegionalReply, ReplicaRefusal, ReplicaReply,
-    ReplicaRequest, Round,
+    Body, ChainAnswer, ChainMessage, ForwardMessage, ForwardOutcome, LinkMessage, RegionalReply, ReplicaRefusal,
+    ReplicaReply, ReplicaRequest, Round,
 };
 use quorate_core::io::storage_op::{StoreError, StoreOutcome};
 use quorate_core::types::config::Config;
@@ -38,6 +38,8 @@ pub(super) struct SlowPathOracle {
     last_ack_at: Option<u64>,
     /// What the process has last said about its clock.
     is_clock_trusted: Option<bool>,
+    /// The last time at which it has heard of a backlog in a send queue.
+    last_backlog_at: Option<u64>,
     was_disk_full: bool,
     has_storage_failed: bool,
 }
@@ -53,6 +55,11 @@ impl Subscriber for SlowPathOracle {
 
 impl SlowPathOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
+        if matches!(check.input, Some(Input::PeerQueue { .. }))
+            || matches!(check.received(), Some((_, Body::Link(LinkMessage::Queues { .. }))))
+        {
+            self.last_backlog_at = Some(check.now());
+        }
         if check.input.is_some_and(|input| self.on_input(check, input)) || check.is_reconfigured() {
             self.last_setback_at = Some(check.now());
         }
@@ -130,7 +137,9 @@ impl SlowPathOracle {
         if let Some(Input::Client { call: own, request: Request::Key(request) }) = check.input
             && *own == call
         {
-            check_admission(check, request, &response.outcome);
+            let has_backlog =
+                self.last_backlog_at.is_some_and(|at| check.now() < at + check.view.config.request_timeout.as_micros());
+            check_admission(check, request, &response.outcome, has_backlog);
         }
         let Some((key, arrived_at, deadline)) = self.calls.remove(&call) else { return };
 
@@ -172,17 +181,17 @@ impl SlowPathOracle {
     }
 
     fn has_disk_trouble(&self, check: &Check<'_>) -> bool {
-        self.was_disk_full || self.has_storage_failed || check.view.has_lost_rows || check.knows_faulty_disk(check.id)
+        self.was_disk_full || self.has_storage_failed || check.view.has_lost_rows || check.avoids(check.id)
     }
 }
 
 /// Checks the reason for which a request is turned away on arrival.
-fn check_admission(check: &Check<'_>, request: &KeyRequest, outcome: &Outcome) {
+fn check_admission(check: &Check<'_>, request: &KeyRequest, outcome: &Outcome, has_backlog: bool) {
     let (config, location) = (check.view.config, check.cluster.locate(&request.key));
     let rules = location.map(|location| location.keyspace.rules());
     let is_true = match *outcome {
         Outcome::Overloaded { .. } => {
-            let may_lack_bytes = !request.command.is_read() && config.waiting_bytes_max < AMPLE_BYTES;
+            let may_lack_bytes = !request.command.is_read() && (config.waiting_bytes_max < AMPLE_BYTES || has_backlog);
             check.view.node.in_flight() >= config.in_flight_max || may_lack_bytes
         }
         Outcome::Refused(RequestRefusal::ValueTooLarge { bytes, bytes_max }) => {

@@ -59,7 +59,7 @@ fn of_input(input: &Input) -> Topics {
         Input::Committed { .. } => CONFIGURATION,
         Input::Propose { .. } => PROPOSAL | RAFT,
         Input::Stored { .. } => STORAGE_ERROR,
-        Input::PeerLost { .. } | Input::PeerBack { .. } => CONNECTION,
+        Input::PeerLost { .. } | Input::PeerBack { .. } | Input::PeerQueue { .. } => CONNECTION,
         Input::Tick => TICK,
         Input::PeerWallClock { .. } => ROUND_TRIP,
         Input::HandOver => RAFT,
@@ -102,6 +102,7 @@ fn of_message(body: &Body) -> Topics {
         Body::Gc(_) => GC,
         Body::Stream(_) => STREAM,
         Body::Disk(_) => DISK,
+        Body::Link(_) => CONNECTION,
     }
 }
 

@@ -353,6 +353,7 @@ impl Hosts {
 
     /// Starts a process.
     pub(crate) fn start(&mut self, cx: &mut Context, node: usize) {
+        self.network.on_process_started(node as u32);
         let (bootstrap, shape) = (&self.bootstrap, &cx.plan.shape);
         let host = &mut self.all[node];
         // A host may change the settings only after the leases of the last process have expired.

@@ -14,17 +14,19 @@ mod connections;
 mod fate;
 mod impairments;
 
+pub(crate) use connections::Outgoing;
 pub(crate) use fate::{DeliveryOutcome, KINDS, MessageId, kind_of};
 pub(crate) use impairments::Impairments;
 
 use crate::layout::Layout;
 use crate::rng::{Purpose, SplitMix, Stream};
-use connections::SendQueue;
+use connections::{Connection, Wire};
+use quorate_core::io::input::SendQueue;
 use quorate_core::io::message::{Body, ChainMessage, OverlapMessage, ReplicaReply, ReplicaRequest};
 use quorate_core::wire::Priority;
 use quorate_traces::{Act, Directive, FaultKind, MessageDelays, MessageName, NetworkPlan, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum queueing delay in microseconds. A message that would wait longer is dropped, as by a full buffer.
@@ -36,7 +38,8 @@ struct Link {
     counts: Box<[u32]>,
     last_arrival: u64,
     busy_until: u64,
-    queue: SendQueue,
+    wire: Wire,
+    connection: Connection,
     /// The value of `counts` at the last connection reset.
     counts_at_reset: Box<[u32]>,
 }
@@ -54,6 +57,10 @@ pub(crate) struct Network {
     /// The bandwidth between regions, if the links are modelled as the server's connections.
     region_bandwidth: Option<u64>,
     send_queue_bytes: Option<u64>,
+    /// If the connections of a machine share one wire: its bandwidth, and the wire of each machine.
+    uplinks: Option<(u64, Vec<Wire>)>,
+    /// The links whose send queue has a backlog.
+    backlogged: BTreeSet<u32>,
     /// Whether a reset or the end of a process is noticed at once.
     pub(crate) has_closing_sockets: bool,
     scheduler_delay: Option<(u32, u64)>,
@@ -89,6 +96,8 @@ impl Network {
             delays: Arc::default(),
             region_bandwidth: None,
             send_queue_bytes: None,
+            uplinks: None,
+            backlogged: BTreeSet::new(),
             has_closing_sockets: false,
             scheduler_delay,
             links: vec![None; (nodes * nodes) as usize],
@@ -106,6 +115,7 @@ impl Network {
         Self {
             region_bandwidth: plan.realistic.map(|it| it.region_bandwidth),
             send_queue_bytes: plan.send_queue_bytes,
+            uplinks: plan.uplink_bandwidth.map(|bandwidth| (bandwidth, vec![Wire::default(); self.nodes as usize])),
             has_closing_sockets: plan.has_closing_sockets,
             ..self
         }
@@ -139,11 +149,33 @@ impl Network {
         self.region_bandwidth.is_some()
     }
 
-    /// Returns the round trip of a heartbeat between two nodes, if the links are modelled as connections.
-    pub(crate) fn round_trip(&self, a: u32, b: u32) -> Option<u64> {
-        self.region_bandwidth?;
+    /// Returns the round trip of a heartbeat between two nodes. It overtakes all but one frame on each uplink.
+    pub(crate) fn round_trip(&self, now: u64, a: u32, b: u32) -> u64 {
         let latency = SplitMix(self.seed ^ u64::from(self.link(a, b))).latency(&self.plan.latency);
-        Some(2 * (latency + self.penalty(a, b)) + self.extra_round_trip(a, b))
+        let wait = |(bandwidth, wires): &(u64, Vec<Wire>)| {
+            [a, b].map(|node| wires[node as usize].next_start(now, Priority::Control, *bandwidth) - now).iter().sum()
+        };
+        2 * (latency + self.penalty(a, b)) + self.extra_round_trip(a, b) + self.uplinks.as_ref().map_or(0, wait)
+    }
+
+    /// Returns the next report that is due of one of a node's send queues, with the peer.
+    pub(crate) fn next_queue_report(&mut self, now: u64, node: u32) -> Option<(u32, SendQueue)> {
+        let own = self.link(node, 0)..self.link(node + 1, 0);
+        let mut report = None;
+        self.backlogged.retain(|index| {
+            let connection = &mut self.links[*index as usize].as_mut().expect("the link has been used").connection;
+            if report.is_none() && own.contains(index) {
+                report = connection.report(now).map(|queue| (index - own.start, queue));
+            }
+            connection.has_backlog()
+        });
+        report
+    }
+
+    /// Forgets the send queues of a node's last process.
+    pub(crate) fn on_process_started(&mut self, node: u32) {
+        let own = self.link(node, 0) as usize..self.link(node + 1, 0) as usize;
+        self.links[own].iter_mut().flatten().for_each(|link| link.connection.clear_backlog());
     }
 
     /// Returns what faults add to the round trip between two nodes.
@@ -182,7 +214,7 @@ impl Network {
     /// all progress.
     pub(crate) fn heal(&mut self) {
         self.impairments.clear();
-        self.send_queue_bytes = None;
+        (self.send_queue_bytes, self.uplinks) = (None, None);
         (self.scheduler_delay, self.delays) = (None, Arc::default());
     }
 
@@ -197,14 +229,14 @@ impl Network {
         }
     }
 
-    /// Sends a message of `bytes` bytes at time `now`, and returns its name and delivery.
+    /// Sends a message at time `now`, and returns its name and delivery.
     pub(crate) fn send(
         &mut self,
         now: u64,
         from: u32,
         to: u32,
         kind: u8,
-        (bytes, priority): (usize, Priority),
+        message @ Outgoing { bytes, .. }: Outgoing,
     ) -> (MessageId, DeliveryOutcome) {
         let index = from * self.nodes + to;
         let (seed, penalty) = (self.seed, self.penalty(from, to));
@@ -215,7 +247,8 @@ impl Network {
                 counts: [0; KINDS.len()].into(),
                 last_arrival: 0,
                 busy_until: 0,
-                queue: SendQueue::default(),
+                wire: Wire::default(),
+                connection: Connection::default(),
                 counts_at_reset: [0; KINDS.len()].into(),
             })
         });
@@ -239,10 +272,18 @@ impl Network {
         if let Some(between_regions) = self.region_bandwidth {
             let is_remote = self.layout.region(from) != self.layout.region(to);
             let limit = limit.into_iter().chain(Some(between_regions).filter(|&limit| is_remote && limit > 0)).min();
-            is_full = self.send_queue_bytes.is_some_and(|max| link.queue.queued_bytes(now, limit.unwrap_or(0)) > max);
+            let (wire, limit) = match &mut self.uplinks {
+                Some((bandwidth, wires)) => (&mut wires[from as usize], limit.unwrap_or(u64::MAX).min(*bandwidth)),
+                None => (&mut link.wire, limit.unwrap_or(0)),
+            };
+            is_full = self.send_queue_bytes.is_some_and(|max| wire.queued_bytes(now, limit) > max);
             if !is_full && impairments.blocking_fault(index).is_none() {
-                at = link.queue.push(now, (bytes, priority), limit.unwrap_or(0), at - now);
+                match wire.push(now, message, limit) {
+                    Some(span) => at = link.connection.push(now, message, span, at - now),
+                    None => is_full = true,
+                }
             }
+            self.backlogged.extend(link.connection.has_backlog().then_some(index));
         } else if let Some(limit) = limit {
             let sending = bytes as u64 * 1_000_000 / limit.max(1);
             let sent = link.busy_until.max(now) + sending;
@@ -302,7 +343,7 @@ impl Network {
     /// ordered link.
     pub(crate) fn close_arrival(&self, now: u64, from: u32, to: u32) -> u64 {
         let link = self.links[self.link(from, to) as usize].as_ref();
-        let drained_at = link.map_or(0, |link| link.last_arrival.max(link.queue.drained_at()));
+        let drained_at = link.map_or(0, |link| link.last_arrival.max(link.connection.drained_at()));
         drained_at.max(now + self.penalty(from, to)) + 1
     }
 
@@ -357,6 +398,10 @@ mod tests {
     use super::*;
     use quorate_traces::Latency;
 
+    fn small(bytes: usize) -> Outgoing {
+        Outgoing { bytes, priority: Priority::Small, lifetime: None }
+    }
+
     fn network(fifo: bool) -> Network {
         let plan = NetworkPlan {
             latency: Latency::Uniform { min: 10, max: 1_000 },
@@ -375,8 +420,7 @@ mod tests {
     fn only_fifo_links_preserve_order() {
         for fifo in [true, false] {
             let mut network = network(fifo);
-            let arrivals: Vec<u64> =
-                (0..50).filter_map(|at| network.send(at, 0, 1, 5, (100, Priority::Small)).1.first).collect();
+            let arrivals: Vec<u64> = (0..50).filter_map(|at| network.send(at, 0, 1, 5, small(100)).1.first).collect();
             assert_eq!(arrivals.array_windows().all(|[a, b]| a < b), fifo);
         }
     }
@@ -385,8 +429,7 @@ mod tests {
     fn directive_affects_only_its_message() {
         let mut network = network(false);
         let query = KINDS.iter().position(|kind| *kind == "Query").unwrap() as u8;
-        let delivered: Vec<bool> =
-            (0..5).map(|at| network.send(at, 0, 1, query, (9, Priority::Small)).1.first.is_some()).collect();
+        let delivered: Vec<bool> = (0..5).map(|at| network.send(at, 0, 1, query, small(9)).1.first.is_some()).collect();
         assert_eq!(delivered, [true, true, false, true, true]);
         assert_eq!(network.matched, 1);
     }
@@ -398,7 +441,7 @@ mod tests {
         let mut lost = 0;
         for at in 0..200 {
             let (without_loss, with_loss) =
-                (healthy.send(at, 0, 2, 5, (10, Priority::Small)).1, lossy.send(at, 0, 2, 5, (10, Priority::Small)).1);
+                (healthy.send(at, 0, 2, 5, small(10)).1, lossy.send(at, 0, 2, 5, small(10)).1);
             match with_loss.first {
                 Some(first) => assert_eq!(without_loss.first, Some(first)),
                 None => lost += 1,

@@ -187,9 +187,7 @@ impl Outage {
     /// Returns a running member that does not know the subject's disk to be faulty. That may be the subject.
     fn unaware_member(&self, hosts: &Hosts) -> Option<usize> {
         let mut members = self.healthy.iter().copied().chain([index(self.plan.n)]);
-        members.find(|&member| {
-            node_at(hosts, member).is_some_and(|node| !node.write_limits().faulty_disks.contains(&self.plan.n))
-        })
+        members.find(|&member| node_at(hosts, member).is_some_and(|node| !node.write_limits().is_degraded(self.plan.n)))
     }
 }
 

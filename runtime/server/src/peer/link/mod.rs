@@ -22,11 +22,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
+use quorate_core::io::input::Input;
 use quorate_core::io::message::{Body, HintMessage, Message};
 use quorate_core::operator::ServingEvidence;
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::NodeId;
-use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::time::{Duration, Instant, WallTime};
 use quorate_core::wire::Names;
 use tokio::sync::Notify;
 
@@ -78,6 +79,8 @@ pub struct Peers {
     links: BTreeMap<NodeId, Link>,
     /// Peers with newly queued output.
     dirty: Vec<NodeId>,
+    /// Peers whose connection has not taken all output, until their queue is reported as empty.
+    backlogged: BTreeSet<NodeId>,
     /// The last number assigned to a link or connection. The numbers distinguish a new one from its predecessor.
     last_number: u64,
     counters: PeerCounters,
@@ -172,6 +175,7 @@ impl Peers {
             queue_budget: Arc::default(),
             links: BTreeMap::new(),
             dirty: Vec::new(),
+            backlogged: BTreeSet::new(),
             last_number: 0,
             counters: PeerCounters::default(),
             invitation: Vec::new(),
@@ -217,13 +221,13 @@ impl Peers {
     }
 
     /// Queues a message for the next [`Self::flush`]. It is dropped if the peer is disconnected or its outbox is full.
-    pub fn send(&mut self, to: NodeId, message: &Message) {
+    pub fn send(&mut self, to: NodeId, message: &Message, now: Instant) {
         let Some(link) = self.links.get_mut(&to).filter(|link| link.connection.is_some()) else {
             self.counters.unreachable += 1;
             return;
         };
         self.counters.sent += 1;
-        let bytes = link.outbox.push_batched(message);
+        let bytes = link.outbox.push_batched(message, now);
         match message.body {
             Body::Repair(_) => self.counters.repair_bytes += bytes as u64,
             Body::Hint(HintMessage::Bring { .. }) => self.counters.brought_bytes += bytes as u64,
@@ -242,7 +246,24 @@ impl Peers {
             let Some(link) = self.links.get_mut(&peer) else { continue };
             link.is_dirty = false;
             link.write();
+            if link.connection.as_ref().is_some_and(|connection| connection.is_blocked) {
+                self.backlogged.insert(peer);
+            }
         }
+    }
+
+    /// Drops the queued messages that have expired, and returns the reports of the queues that have a backlog.
+    pub(crate) fn report_queues(&mut self, now: Instant) -> Vec<Input> {
+        let mut reports = Vec::new();
+        self.backlogged.retain(|&peer| {
+            let link = self.links.get_mut(&peer);
+            let is_blocked =
+                |link: &&mut Link| link.connection.as_ref().is_some_and(|connection| connection.is_blocked);
+            let queue = link.filter(is_blocked).map(|link| link.outbox.report(now));
+            reports.push(Input::PeerQueue { peer, queue: queue.unwrap_or_default() });
+            queue.is_some()
+        });
+        reports
     }
 
     /// Returns whether the peer is connected and not silent.

@@ -1,0 +1,244 @@
+//! The send queues that hold a backlog: this node's own as the host reports them, and those that its peers announce.
+//!
+//! Three things follow from them. A value that may still be in the queue is not sent again. The timers for a peer wait for
+//! as long as the queue has recently delayed a message, so that the delay is not charged to the peer. A write that would
+//! wait too long is refused, which keeps the queue short enough for the others.
+//!
+//! The wait of a new message is the size of the queue divided by its measured rate. The age of its oldest message would
+//! rise too late, when seconds of work have been accepted.
+//!
+//! State: the last report of each queue that has had a backlog lately. It is empty while the links keep up.
+
+use super::{Health, Timeouts};
+use crate::io::input::{Backlog, SendQueue};
+use crate::io::message::{Class, QueueWait};
+use crate::types::id::NodeId;
+use crate::types::limits::{Limit, Limits};
+use crate::types::time::{Duration, Instant};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// An upper bound on what a message adds to its value.
+const OVERHEAD_BYTES: usize = 2 << 10;
+/// The rate that a queue is taken to have at least, in bytes per second. A few messages before a stalled peer refuse nothing.
+const RATE_MIN: u64 = 32_000;
+/// The request timeout is divided by these. The first two are the shortest time over which a rate is measured, and
+/// the interval at which that period moves on.
+const RATE_EVIDENCE_DIVISOR: u64 = 8;
+const RATE_PERIOD_DIVISOR: u64 = 4;
+/// A queue that has not moved for this long waits for the peer, and its further delay is charged to that.
+const STALL_DIVISOR: u64 = 4;
+/// The shortest wait that is announced, and the interval between announcements.
+const ANNOUNCEMENT_DIVISOR: u64 = 32;
+
+/// Identifies a read: the counter of its request, and its phase.
+pub(crate) type ReadId = (u64, u32);
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SendQueues {
+    own: BTreeMap<NodeId, Queue>,
+    /// The last announcement of each peer, and its time.
+    announced: BTreeMap<NodeId, (Vec<(NodeId, QueueWait)>, Instant)>,
+    next_announcement_at: Instant,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Queue {
+    small: Lane,
+    /// All messages, because a large one waits for both kinds.
+    all: Lane,
+    is_full: bool,
+    reported_at: Instant,
+    moved_at: Instant,
+    /// The starts of the last two periods of the current backlog, each with the bytes that have been sent since.
+    periods: [(Instant, u64); 2],
+    /// In bytes per second. It outlasts a backlog, so that the next one is limited from its start.
+    rate: Option<u64>,
+    /// The reads whose reply has joined the queue, each with that time.
+    replies: VecDeque<(ReadId, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Lane {
+    bytes: u64,
+    /// When the first message joined, unless the lane is empty.
+    since: Option<Instant>,
+    /// The longest recent wait of a message, and the time until which it counts.
+    delay: (Duration, Instant),
+}
+
+impl Health {
+    pub(crate) fn on_send_queue(&mut self, peer: NodeId, report: SendQueue, now: Instant) {
+        self.forget_idle_queues(now);
+        self.seen.send_queues.own.entry(peer).or_default().update(report, self.timeouts, now);
+    }
+
+    pub(crate) fn on_queues_announced(&mut self, peer: NodeId, waits: Vec<(NodeId, QueueWait)>, now: Instant) {
+        self.seen.send_queues.announced.insert(peer, (waits, now));
+    }
+
+    /// Returns the waits in this node's long queues, if it is time to announce them.
+    pub(crate) fn take_announcement(&mut self, now: Instant) -> Option<Vec<(NodeId, QueueWait)>> {
+        let interval = self.timeouts.request.divided_by(ANNOUNCEMENT_DIVISOR);
+        if now < self.seen.send_queues.next_announcement_at {
+            return None;
+        }
+        let waits = self.seen.send_queues.own.keys().map(|peer| (*peer, self.queue_wait(self.me, *peer, now)));
+        let waits: Vec<_> = waits.filter(|(_, wait)| wait.large >= interval).collect();
+        if waits.is_empty() {
+            return None;
+        }
+        self.seen.send_queues.next_announcement_at = now + interval;
+        Some(waits)
+    }
+
+    /// Returns whether any queue is known to have had a backlog lately.
+    #[inline]
+    pub(crate) fn knows_backlog(&self) -> bool {
+        !self.seen.send_queues.own.is_empty() || !self.seen.send_queues.announced.is_empty()
+    }
+
+    /// Returns how long a new message would wait in a member's queue for a peer. Nothing waits for an unreachable peer.
+    pub(crate) fn queue_wait(&self, member: NodeId, peer: NodeId, now: Instant) -> QueueWait {
+        let SendQueues { own, announced, .. } = &self.seen.send_queues;
+        if !self.is_reachable(peer) {
+            return QueueWait::default();
+        }
+        if member == self.me {
+            return own.get(&peer).map_or_default(|queue| queue.wait(self.timeouts));
+        }
+        let Some((waits, at)) = announced.get(&member) else { return QueueWait::default() };
+        let remaining = |wait: Duration| wait.min(self.timeouts.request).saturating_sub(now.since(*at));
+        let wait = waits.iter().find(|(to, _)| *to == peer);
+        wait.map_or_default(|(_, wait)| QueueWait { small: remaining(wait.small), large: remaining(wait.large) })
+    }
+
+    /// Returns how long this node's queue may have delayed its recent messages to a peer.
+    pub(crate) fn queue_delay(&self, peer: NodeId, now: Instant) -> Duration {
+        self.seen.send_queues.own.get(&peer).map_or_default(|queue| queue.all.delay(now))
+    }
+
+    /// Returns whether a message with a value of this size, which was sent at `sent_at`, may not have left the queue.
+    pub(crate) fn is_queued(&self, peer: NodeId, bytes: usize, sent_at: Instant) -> bool {
+        self.lane(peer, bytes).is_some_and(|lane| lane.since.is_some_and(|since| since <= sent_at))
+    }
+
+    /// Like [`Self::is_queued`], and also while the wait in the queue leaves the peer less than `timeout` for its reply.
+    pub(crate) fn is_held_up(
+        &self,
+        peer: NodeId,
+        (bytes, sent_at): (usize, Instant),
+        timeout: Duration,
+        now: Instant,
+    ) -> bool {
+        let delay = self.lane(peer, bytes).map_or_default(|lane| lane.delay(now));
+        self.is_queued(peer, bytes, sent_at) || delay > Duration::ZERO && now < sent_at + delay + timeout
+    }
+
+    /// Returns whether the reply to a read, with a value of this size, is worth queueing: the queue holds no earlier copy,
+    /// and leaves the reader half of its remaining time.
+    pub(crate) fn admits_reply(
+        &mut self,
+        (peer, read): (NodeId, ReadId),
+        (bytes, within): (usize, Duration),
+        limits: &Limits,
+        now: Instant,
+    ) -> bool {
+        let Some(queue) = self.seen.send_queues.own.get_mut(&peer) else { return true };
+        let is_queued = |at: Instant| queue.all.since.is_some_and(|since| since <= at);
+        let has_left = |(_, at): &mut (ReadId, Instant)| *at < queue.reported_at && !is_queued(*at);
+        while queue.replies.pop_front_if(has_left).is_some() {}
+        if queue.replies.iter().any(|(queued, _)| *queued == read)
+            || queue.wait(self.timeouts).of(bytes).times(2) > within
+        {
+            return false;
+        }
+
+        if queue.all.since.is_some() && !limits.is_reached(Limit::QueuedValues, queue.replies.len()) {
+            queue.replies.push_back((read, now));
+        }
+        true
+    }
+
+    /// The host has discarded the queue with the connection, or the peer no longer reads it.
+    pub(super) fn forget_queue(&mut self, peer: NodeId) {
+        self.seen.send_queues.own.remove(&peer);
+    }
+
+    pub(super) fn forget_idle_queues(&mut self, now: Instant) {
+        let (queues, lifetime) = (&mut self.seen.send_queues, self.timeouts.request.times(2));
+        queues.own.retain(|_, queue| queue.all.since.is_some() || now < queue.reported_at + lifetime);
+        queues.announced.retain(|_, (_, at)| now < *at + lifetime);
+    }
+
+    fn lane(&self, peer: NodeId, bytes: usize) -> Option<&Lane> {
+        self.seen.send_queues.own.get(&peer).map(|queue| if is_small(bytes) { &queue.small } else { &queue.all })
+    }
+}
+
+impl QueueWait {
+    /// Returns the wait of a message with a value of this size.
+    pub(crate) fn of(self, bytes: usize) -> Duration {
+        if is_small(bytes) { self.small } else { self.large }
+    }
+}
+
+impl Queue {
+    fn update(&mut self, SendQueue { small, large, sent_bytes, is_full }: SendQueue, timeouts: Timeouts, now: Instant) {
+        let share = |divisor| timeouts.request.divided_by(divisor);
+        if self.all.since.is_none() {
+            (self.periods, self.moved_at) = ([(now, 0); 2], now);
+        } else if sent_bytes > 0 {
+            self.periods.iter_mut().for_each(|(_, bytes)| *bytes += sent_bytes);
+            self.moved_at = now;
+        }
+
+        let all =
+            small.into_iter().chain(large).reduce(|a, b| Backlog { bytes: a.bytes + b.bytes, age: a.age.max(b.age) });
+        let (start, sent) = self.periods[0];
+        // A queue that has emptied may have been idle for most of the time since its last report.
+        if all.is_some() && now.since(start) > share(RATE_EVIDENCE_DIVISOR) {
+            self.rate = Some(sent.saturating_mul(1_000_000) / now.since(start).as_micros());
+        }
+        if now >= self.periods[1].0 + share(RATE_PERIOD_DIVISOR) {
+            self.periods = [self.periods[1], (now, 0)];
+        }
+
+        let excused_until = now.min(self.moved_at + share(STALL_DIVISOR));
+        self.small.update(small, excused_until, timeouts, now);
+        self.all.update(all, excused_until, timeouts, now);
+        (self.is_full, self.reported_at) = (is_full, now);
+    }
+
+    fn wait(&self, timeouts: Timeouts) -> QueueWait {
+        let time = |lane: Lane| match self.rate {
+            _ if self.is_full => timeouts.request,
+            Some(rate) => Duration::from_micros(lane.bytes.saturating_mul(1_000_000) / rate.max(RATE_MIN)),
+            None => Duration::ZERO,
+        };
+        QueueWait { small: time(self.small), large: time(self.all) }
+    }
+}
+
+impl Lane {
+    fn update(&mut self, backlog: Option<Backlog>, excused_until: Instant, timeouts: Timeouts, now: Instant) {
+        let since = backlog.map(|it| Instant::from_micros(now.as_micros().saturating_sub(it.age.as_micros())));
+        // The message that was first at the last report may have waited until now.
+        let delay = self.since.or(since).map_or_default(|since| excused_until.since(since));
+        // Updates pile up before a failed member, which must be excluded all the same.
+        let delay = delay.min(timeouts.request.times(2));
+        if delay >= self.delay(now) {
+            self.delay = (delay, now + timeouts.request.divided_by(2));
+        }
+        (self.bytes, self.since) = (backlog.map_or(0, |it| it.bytes), since);
+    }
+
+    fn delay(&self, now: Instant) -> Duration {
+        if now < self.delay.1 { self.delay.0 } else { Duration::ZERO }
+    }
+}
+
+fn is_small(value_bytes: usize) -> bool {
+    value_bytes + OVERHEAD_BYTES <= Class::SMALL_BYTES_MAX
+}
