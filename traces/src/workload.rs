@@ -244,7 +244,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 35] = [
+    pub(crate) const FIELDS: [&str; 36] = [
         "finalize",
         "scan",
         "transaction",
@@ -262,6 +262,7 @@ impl WorkloadStep {
         "strict",
         "closing-sockets",
         "send-queue",
+        "uplink",
         "chain-members-min",
         "outage",
         "down-after",

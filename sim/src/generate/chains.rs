@@ -92,11 +92,6 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         }
         _ => {}
     }
-    // A member removed for being slow is readmitted after 100 election timeouts.
-    let is_slowdown = |record: &FaultRecord| matches!(record.fault.kind(), FaultKind::SlowDisk | FaultKind::SlowNode);
-    if let Some(within) = plan.shape.phases.live_within.as_mut().filter(|_| plan.faults.iter().any(is_slowdown)) {
-        *within += 110 * plan.shape.timeouts.election;
-    }
     if plan.shape.timeouts.lease > 0 && options.scenario != Scenario::SlowClock && rng.one_in(2) {
         vary_leases(options, plan, rng);
     }

@@ -60,10 +60,6 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     }
     // Most transitions follow the end of a fault, and triggers end with the healing.
     shape.phases.heal_at += 2 * longest;
-    if has_chains {
-        // A member removed for being slow is readmitted after 100 election timeouts.
-        shape.phases.live_within = shape.phases.live_within.map(|within| within + 110 * election);
-    }
 }
 
 /// Returns the starts of the activities that only some plans have.

@@ -302,12 +302,10 @@ properties! {
     TransferPace "transfer-pace" disks or NoStorm,
     /// A write to a chain that spans regions takes a relay after one try across a cut link.
     EarlyRelay "early-relay" always or Available,
-    /// A chain member that is excluded again and again waits longer before it asks to rejoin.
+    /// Once a member has stalled several times, the requests through other nodes no longer wait for it.
     RejoinBackoff "rejoin-backoff" disks or NoFlapping,
     /// Under overload the links stay in use, and 5 s after it every request succeeds again.
     OverloadRecovery "overload-recovery" always,
-    /// Once a member has stalled several times, the requests through other nodes no longer wait for it.
-    StallsAvoided "stalls-avoided" always,
     /// Slow disks alone never leave a chain with one member.
     SlowChainKeepsTwo "slow-chain-keeps-two" always,
     /// A node's refutation is not displaced by other rumours.

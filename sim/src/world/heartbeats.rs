@@ -51,7 +51,7 @@ impl Hosts {
         if is_new && self.are_connected(node, peer) {
             let link = self.peer_link(node, peer).expect("the entry was looked up above");
             (link.process, link.last_wall_clock_report) = (process, None);
-            self.report_wall_clock(cx, node, peer, 0);
+            self.report_wall_clock(cx, node, peer);
         }
     }
 
@@ -109,7 +109,7 @@ impl Hosts {
                 if std::mem::take(&mut link.is_closed) || before >= unreachable_after {
                     self.feed_input(cx, node, Input::PeerBack { peer: id });
                 }
-                self.report_wall_clock(cx, node, peer, count);
+                self.report_wall_clock(cx, node, peer);
             } else if before.saturating_add(1) == unreachable_after {
                 cx.count_event("transport: a peer became unreachable");
                 self.feed_input(cx, node, Input::PeerLost { peer: id });
@@ -118,16 +118,9 @@ impl Hosts {
         cx.schedule_at(cx.now + interval, 0, Event::CheckReachability { count: count + 1 });
     }
 
-    fn report_wall_clock(&mut self, cx: &mut Context, node: usize, peer: usize, count: u32) {
-        static OLD: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| std::env::var("OLDRT").is_ok());
+    fn report_wall_clock(&mut self, cx: &mut Context, node: usize, peer: usize) {
         let round_trip = self.network.round_trip(cx.now, node as u32, peer as u32);
-        let old = *OLD && !self.network.has_connections();
-        let within = Duration::from_micros(if old {
-            cx.plan.shape.timeouts.resend * u64::from(count % 4) / 4
-        } else {
-            round_trip
-        });
-        let round_trip = if old { 0 } else { round_trip };
+        let within = Duration::from_micros(round_trip);
         let read = self.all[peer].clock.read(cx.now);
         let ahead = read.wall.as_micros() as i64 - self.all[node].clock.read(cx.now).wall.as_micros() as i64;
         let Some(link) = self.peer_link(node, peer) else { return };

@@ -167,15 +167,25 @@ impl Chain {
     ) -> Option<NodeId> {
         let (now, me, serving) = (cx.instant(), cx.shared.me, &link.members.serving);
         if must_not_blame(cx.shared, serving) {
-            return None;
+            // An aborted join costs the chain no member.
+            return link.members.joins.filter(|joiner| must_leave(cx, partition, *joiner));
         }
         if let Some(member) = link.members.all().find(|member| must_leave(cx, partition, *member)) {
             return Some(member);
         }
+        // A slow member can seem silent, and the chain may not be able to spare it.
+        let can_spare = can_spare_slow_member(cx, partition);
+        let grace = |node: NodeId| {
+            if can_spare || link.members.joins == Some(node) {
+                Duration::ZERO
+            } else {
+                cx.shared.health.reply_delay(node)
+            }
+        };
         // A stopped process stays connected, so check for silence as well as unreachability.
         let has_failed = |node: &NodeId| {
             self.unreachable_since.get(node).is_some_and(|since| now >= *since + timeout)
-                || self.has_stayed_silent(cx, *node, Duration::ZERO)
+                || self.has_stayed_silent(cx, *node, grace(*node))
         };
         let is_judge = |node: &&NodeId| !has_failed(node) && (**node == me || cx.shared.health.is_preferred(**node));
         if serving.iter().find(is_judge) == Some(&me)
@@ -184,7 +194,7 @@ impl Chain {
             return Some(failed);
         }
         // A member that has lost several others is more likely to be the faulty one.
-        if let Some(failed) = link.members.all().find(|node| self.has_stayed_silent(cx, *node, timeout))
+        if let Some(failed) = link.members.all().find(|node| self.has_stayed_silent(cx, *node, timeout + grace(*node)))
             && link.members.all().filter(has_failed).count() == 1
         {
             return Some(failed);
@@ -193,7 +203,9 @@ impl Chain {
         let is_waiting =
             link.stored > link.committed && !matches!(link.stage, LinkState::Verifying | LinkState::Comparing(_));
         let next = link.members.successor(me).filter(|_| is_waiting);
-        next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_slow_member(cx, partition))
+        next.filter(|next| {
+            is_silent(cx, link, grace(*next)) || is_slow(cx, link) && (can_spare || link.members.joins == Some(*next))
+        })
     }
 }
 
@@ -209,9 +221,9 @@ fn blocks_other_joiner(cx: &Context<'_>, partition: PartitionRef, link: &Link) -
 fn is_slow(cx: &Context<'_>, link: &Link) -> bool {
     let Some((_, since)) = link.flow.successor_lag else { return false };
     let allowed = (SuccessorTimeouts::of(cx, link).silence + link.flow.write_time).times(SLOW_TIMEOUTS);
-    cx.instant() >= since + allowed && !is_silent(cx, link)
+    cx.instant() >= since + allowed && !is_silent(cx, link, Duration::ZERO)
 }
 
-fn is_silent(cx: &Context<'_>, link: &Link) -> bool {
-    cx.instant() >= link.successor_seen_at + SuccessorTimeouts::of(cx, link).silence
+fn is_silent(cx: &Context<'_>, link: &Link, grace: Duration) -> bool {
+    cx.instant() >= link.successor_seen_at + SuccessorTimeouts::of(cx, link).silence + grace
 }

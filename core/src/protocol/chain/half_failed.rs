@@ -32,8 +32,7 @@ pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: Node
     if member == me || health.is_preferred(member) {
         return false;
     }
-    let is_slow = health.slowness(member).is_some()
-        || health.slowness(me).is_none() && health.is_link_at_fault(member, cx.instant());
+    let is_slow = health.slowness(member).is_some() || health.is_link_at_fault(member, cx.instant());
     if !health.can_store(member) || is_slow && health.is_link_useless(member) {
         return true;
     }
@@ -61,9 +60,12 @@ pub(super) fn is_kept_out_by_link(cx: &Context<'_>, partition: PartitionRef, pee
 
 /// Returns whether this node finds a peer slow for a cause that other members may not see.
 fn has_bad_link(cx: &Context<'_>, peer: NodeId) -> bool {
-    let health = &cx.shared.health;
-    health.slowness(cx.shared.me).is_none()
-        && matches!(health.accusation(peer), Some(Slowness::Link | Slowness::Stalls(_)))
+    match cx.shared.health.accusation(peer) {
+        Some(Slowness::Link) => true,
+        // A node that stalls itself sees its peers stall.
+        Some(Slowness::Stalls(_)) => cx.shared.health.slowness(cx.shared.me).is_none(),
+        Some(Slowness::Disk) | None => false,
+    }
 }
 
 /// Returns whether this node should leave exclusions to another member. Its own fault may be why the others seem

@@ -8,7 +8,6 @@ use super::Coordinator;
 use super::pending::{PendingRequest, Phase, Query};
 use super::phase::Recipients;
 use crate::cluster::quorum::Tally;
-use crate::io::message::Sender;
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
 use crate::state::health::round_trips::remote_transfer_time;
@@ -31,10 +30,6 @@ impl Coordinator {
         request: RequestId,
         asked_at: Instant,
     ) {
-        let Sender { incarnation, boot, .. } = cx.shared.sender;
-        if (request.incarnation, request.boot) != (incarnation, boot) {
-            return;
-        }
         self.with_request(request, |this, pending| {
             // It may have answered since, or a later copy may be on its way.
             if asked_at <= pending.sent_at || pending.unanswered().all(|node| node != from) {

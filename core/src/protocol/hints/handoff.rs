@@ -120,10 +120,11 @@ impl Handoff {
         self.granted_bytes > 0 && self.transfers.iter().all(|transfer| transfer.phase == TransferPhase::HintedKeys)
     }
 
-    pub(super) fn fits_window(&self, link: Link, bytes: usize, limits: &Limits) -> bool {
+    pub(super) fn fits_window(&self, link: Link, (bytes, bytes_max): (usize, usize), limits: &Limits) -> bool {
         let records_max = self.record_window.size(link, limits.get(Limit::ReplayRecords));
         let has_record_space = !limits.record(Limit::ReplayRecords, self.in_flight.len() >= records_max);
-        let has_byte_space = self.bytes_in_flight + bytes <= self.byte_window.size(link, self.granted_bytes as usize);
+        let window = self.byte_window.size(link, self.granted_bytes as usize).min(bytes_max);
+        let has_byte_space = self.bytes_in_flight + bytes <= window;
         self.in_flight.is_empty() || has_record_space && has_byte_space
     }
 

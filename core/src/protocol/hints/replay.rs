@@ -57,7 +57,8 @@ impl Hints {
                 Some(QueuedRecord { hint, mut region_peers, record: Some(record) }) => {
                     let bytes = hint.key.bytes().len() + record.encoded_bytes();
                     region_peers.retain(|&replica| !transfer.missed_since.contains(&(replica, hint.key.clone())));
-                    if !handoff.fits_window(cx.link(replica), bytes, &cx.shared.config.limits) {
+                    let bytes_max = cx.shared.health.transfer_bytes_max(replica);
+                    if !handoff.fits_window(cx.link(replica), (bytes, bytes_max), &cx.shared.config.limits) {
                         let transfer = handoff.transfer_mut(target).expect("the transfer was looked up above");
                         transfer.queue.push_front(QueuedRecord { hint, region_peers, record: Some(record) });
                         return false;

@@ -6,7 +6,6 @@
 
 use super::balance_check::BalanceCheck;
 use super::leases::LeaseGrants;
-use super::slow_members::reply_delay;
 use super::{Raft, Role};
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry, Voter};
 use crate::io::effect::ConfigLogNotice;
@@ -109,7 +108,7 @@ impl Raft {
         let is_responsive = |node: &NodeId| {
             self.progress_of(cx, *node).is_some_and(|progress| {
                 // Later replies follow each other at the interval of the heartbeats, however late they are.
-                let delay = if progress.has_responded { Duration::ZERO } else { reply_delay(cx.shared, *node) };
+                let delay = if progress.has_responded { Duration::ZERO } else { cx.shared.health.reply_delay(*node) };
                 now < progress.last_contact + shortest + shortest + delay
             })
         };

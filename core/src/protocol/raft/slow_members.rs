@@ -9,7 +9,8 @@
 
 use super::Raft;
 use crate::io::message::{Body, ConfigLogMessage};
-use crate::state::context::{Context, NodeState};
+use crate::state::context::Context;
+use crate::state::health::WRITES_PER_CHANGE;
 use crate::types::coverage::sometimes;
 use crate::types::id::NodeId;
 use crate::types::time::{Duration, Instant};
@@ -17,8 +18,6 @@ use alloc::vec::Vec;
 
 /// A write matters to the timeouts of Raft from this fraction of the election timeout on, as a divisor.
 const SLOW_WRITE_DIVISOR: u64 = 8;
-/// The writes of a candidate and a voter, each of which may wait for another.
-const WRITES_PER_ELECTION: u64 = 4;
 
 impl Raft {
     /// Returns whether this node's disk is faulty, and a majority of the voters has better ones.
@@ -48,13 +47,17 @@ impl Raft {
         let shared = &*cx.shared;
         let can_vote = |node: &NodeId| shared.health.can_vote(*node);
         let voters = self.voters(shared);
-        let mut delays: Vec<Duration> =
-            voters.iter().map(|voter| voter.node).filter(can_vote).map(|node| reply_delay(shared, node)).collect();
+        let mut delays: Vec<Duration> = voters
+            .iter()
+            .map(|voter| voter.node)
+            .filter(can_vote)
+            .map(|node| shared.health.reply_delay(node))
+            .collect();
         delays.sort_unstable();
 
         // The last write may have met a hang of any length.
         let own = slow_write_time(cx).unwrap_or_default().min(shared.config.request_timeout.times(2));
-        own.times(WRITES_PER_ELECTION).max(delays.get(voters.len() / 2).copied().unwrap_or_default())
+        own.times(WRITES_PER_CHANGE).max(delays.get(voters.len() / 2).copied().unwrap_or_default())
     }
 
     /// Tells the leader at once that it is heard, if only a slow write of entries would hold up the reply. Returns
@@ -71,14 +74,6 @@ impl Raft {
         cx.send(leader, Body::ConfigLog(ConfigLogMessage::Heard { term: self.term(), sent }));
         true
     }
-}
-
-/// Returns how much later than a fast voter a slow one may answer a new candidate or leader.
-pub(super) fn reply_delay(shared: &NodeState, voter: NodeId) -> Duration {
-    if !shared.health.can_store(voter) {
-        return Duration::ZERO;
-    }
-    shared.health.long_round_trip(voter) + shared.health.slow_write_time(voter).times(WRITES_PER_ELECTION)
 }
 
 fn slow_write_time(cx: &Context<'_>) -> Option<Duration> {

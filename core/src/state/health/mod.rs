@@ -46,6 +46,9 @@ use crate::types::id::NodeId;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
 
+/// The writes of two members in a row, each of which may wait for another.
+pub(crate) const WRITES_PER_CHANGE: u64 = 4;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Health {
     me: NodeId,
@@ -128,6 +131,14 @@ impl Health {
         let slow = accused.chain(self.slow_members()).map(|(member, _)| member);
         let links = self.seen.verdict.slow_links.keys().copied();
         slow.chain(links).chain(self.seen.faulty_disks.members()).chain(self.broken_disks())
+    }
+
+    /// Returns how much later than a fast peer a slow one may answer, if it must store a vote or a configuration first.
+    pub(crate) fn reply_delay(&self, peer: NodeId) -> Duration {
+        if !self.can_store(peer) {
+            return Duration::ZERO;
+        }
+        self.long_round_trip(peer) + self.slow_write_time(peer).times(WRITES_PER_CHANGE)
     }
 
     /// Returns whether a member can take part in an election or a commit, however slowly.

@@ -46,6 +46,8 @@ struct Penalty {
     incident: Duration,
     /// Whether it has joined no chain since its last exclusion. One fault excludes it from many, and counts once.
     is_excluded: bool,
+    /// An exclusion before this time belongs to the same incident as the last one.
+    next_exclusion_at: Instant,
 }
 
 impl Penalties {
@@ -67,8 +69,10 @@ impl Penalties {
 
     pub(super) fn on_excluded(&mut self, member: NodeId, election: Duration, now: Instant) {
         let penalty = self.members.entry(member).or_default();
-        if !core::mem::replace(&mut penalty.is_excluded, true) {
-            penalty.charge(election.times(INCIDENT_TIMEOUTS_MAX), election, now);
+        if !core::mem::replace(&mut penalty.is_excluded, true) && now >= penalty.next_exclusion_at {
+            let cost = election.times(INCIDENT_TIMEOUTS_MAX);
+            penalty.next_exclusion_at = now + cost;
+            penalty.charge(cost, election, now);
         }
     }
 

@@ -29,6 +29,8 @@ const RATE_EVIDENCE_DIVISOR: u64 = 8;
 const RATE_PERIOD_DIVISOR: u64 = 4;
 /// A queue that has not moved for this long waits for the peer, and its further delay is charged to that.
 const STALL_DIVISOR: u64 = 4;
+/// The wait that a transfer may cause.
+const TRANSFER_DIVISOR: u64 = 10;
 /// The shortest wait that is announced, and the interval between announcements.
 const ANNOUNCEMENT_DIVISOR: u64 = 32;
 
@@ -84,7 +86,13 @@ impl Health {
         if now < self.seen.send_queues.next_announcement_at {
             return None;
         }
-        let waits = self.seen.send_queues.own.keys().map(|peer| (*peer, self.queue_wait(self.me, *peer, now)));
+        // The age of a queue is known before its rate, and the peers' timers cannot wait for that.
+        let waits =
+            self.seen.send_queues.own.iter().filter(|(peer, _)| self.is_reachable(**peer)).map(|(peer, queue)| {
+                let (wait, age) =
+                    (queue.wait(self.timeouts), |lane: Lane| lane.since.map_or_default(|since| now.since(since)));
+                (*peer, QueueWait { small: wait.small.max(age(queue.small)), large: wait.large.max(age(queue.all)) })
+            });
         let waits: Vec<_> = waits.filter(|(_, wait)| wait.large >= interval).collect();
         if waits.is_empty() {
             return None;
@@ -114,9 +122,24 @@ impl Health {
         wait.map_or_default(|(_, wait)| QueueWait { small: remaining(wait.small), large: remaining(wait.large) })
     }
 
-    /// Returns how long this node's queue may have delayed its recent messages to a peer.
+    /// Returns how long the queues may have delayed this node's recent messages to a peer, and the replies.
     pub(crate) fn queue_delay(&self, peer: NodeId, now: Instant) -> Duration {
-        self.seen.send_queues.own.get(&peer).map_or_default(|queue| queue.all.delay(now))
+        let SendQueues { own, announced, .. } = &self.seen.send_queues;
+        let request = self.timeouts.request;
+        let waits = announced
+            .get(&peer)
+            .filter(|(_, at)| now < *at + request.divided_by(2))
+            .into_iter()
+            .flat_map(|(waits, _)| waits);
+        let back = waits.filter(|(to, _)| *to == self.me).map(|(_, wait)| wait.large.min(request)).max();
+        own.get(&peer).map_or_default(|queue| queue.all.delay(now)) + back.unwrap_or_default()
+    }
+
+    /// Returns the bytes that a transfer may have in flight to a peer, so that clients' writes still find room in the queue.
+    pub(crate) fn transfer_bytes_max(&self, peer: NodeId) -> usize {
+        let rate = self.seen.send_queues.own.get(&peer).and_then(|queue| queue.rate);
+        let time = self.round_trip(peer) + self.timeouts.request.divided_by(TRANSFER_DIVISOR);
+        rate.map_or(usize::MAX, |rate| (rate.saturating_mul(time.as_micros()) / 1_000_000) as usize)
     }
 
     /// Returns whether a message with a value of this size, which was sent at `sent_at`, may not have left the queue.
@@ -211,8 +234,18 @@ impl Queue {
         (self.is_full, self.reported_at) = (is_full, now);
     }
 
+    /// Returns a rate from too little evidence. The less there is, the higher it errs, so that it stops only a flood.
+    fn first_rate(&self, timeouts: Timeouts) -> Option<u64> {
+        let (start, sent) = self.periods[0];
+        let (elapsed, needed) =
+            (self.reported_at.since(start).as_micros(), timeouts.request.divided_by(RATE_EVIDENCE_DIVISOR));
+        let rate = sent.saturating_mul(1_000_000).checked_div(elapsed).filter(|rate| *rate > 0)?;
+        Some(rate.saturating_mul(needed.as_micros()) / elapsed)
+    }
+
     fn wait(&self, timeouts: Timeouts) -> QueueWait {
-        let time = |lane: Lane| match self.rate {
+        let rate = self.rate.or_else(|| self.first_rate(timeouts));
+        let time = |lane: Lane| match rate {
             _ if self.is_full => timeouts.request,
             Some(rate) => Duration::from_micros(lane.bytes.saturating_mul(1_000_000) / rate.max(RATE_MIN)),
             None => Duration::ZERO,

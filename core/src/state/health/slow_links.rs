@@ -34,7 +34,7 @@ impl Health {
     }
 
     /// Returns the round trip to a peer if it is too long for the fixed timeouts, and otherwise zero.
-    pub(crate) fn long_round_trip(&self, peer: NodeId) -> Duration {
+    pub(super) fn long_round_trip(&self, peer: NodeId) -> Duration {
         Some(self.round_trip(peer)).filter(|time| self.is_share_of_timeout(*time, 4)).unwrap_or_default()
     }
 

@@ -79,7 +79,7 @@ impl RecoveryOracle {
             }
             PeriodKind::Stalls(member) if record.via == member => return None,
             PeriodKind::Stalls(_) => {
-                (Property::StallsAvoided, is_slow, "failed or waited for a member that keeps stalling")
+                (Property::RejoinBackoff, is_slow, "failed or waited for a member that keeps stalling")
             }
         };
 

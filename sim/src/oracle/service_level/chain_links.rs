@@ -1,4 +1,4 @@
-//! How chains cope with bad links: a write takes a relay in time, and a member whose link flaps stays out for longer.
+//! How chains cope with bad links: a write takes a relay in time.
 //! A head also pauses its updates before the order of its chain changes.
 
 use super::SentMessage;
@@ -8,43 +8,24 @@ use quorate_core::cluster::{ClusterState, ReplicaSlot, Stage};
 use quorate_core::io::message::{ChainId, ChainMessage};
 use quorate_core::types::id::{PartitionRef, RequestId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The time after which no answer from before a cut can still arrive within a region.
 const CUT_SETTLE_TIME: u64 = SECOND / 10;
-/// An exclusion is repeated if it follows the one before within this many election timeouts.
-const REPEAT_TIMEOUTS: u64 = 16;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ChainLinks {
     /// The direct tries of each write across the only cut link. `None` once it is not checked any further.
     tries: BTreeMap<RequestId, Option<u32>>,
-    /// What each node has seen of its own membership in chains.
-    members: BTreeMap<usize, Membership>,
     /// The time since which each head has known an epoch in which its chain is reordered.
     reordering: BTreeMap<(usize, ChainId), u64>,
     /// The highest update that each node has sent for each chain.
     sent: BTreeMap<(usize, PartitionRef), u64>,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Membership {
-    /// Whether it serves in all its chains.
-    serves: bool,
-    /// The chains that have excluded it since it last did.
-    excluded_from: BTreeSet<PartitionRef>,
-    excluded_at: u64,
-    /// The number of exclusions in a row that each soon followed the one before.
-    exclusions: u32,
-}
-
 impl ChainLinks {
-    pub(super) fn on_restart(&mut self, node: usize) {
-        self.members.remove(&node);
-    }
-
     /// Notes the configuration that a node has applied.
-    pub(super) fn on_applied(&mut self, at: u64, conditions: &Conditions, node: usize, cluster: &ClusterState) {
+    pub(super) fn on_applied(&mut self, at: u64, node: usize, cluster: &ClusterState) {
         for chain in cluster.each_partition().filter(|partition| cluster.is_chain(partition.group)) {
             let replicas = cluster.replicas(chain.group, chain.id);
             let is_serving = |new: ReplicaSlot| replicas.old_replicas().any(|old| old.node == new.node && old.counted);
@@ -55,22 +36,6 @@ impl ChainLinks {
                 self.reordering.entry((node, id)).or_insert(at);
             }
         }
-        // The target of a move has no data yet either, but no chain has excluded it.
-        let is_excluded = |chain: &PartitionRef| {
-            let mut replicas = cluster.replicas(chain.group, chain.id).old_replicas();
-            cluster.is_chain(chain.group) && replicas.any(|slot| index(slot.node) == node && !slot.counted)
-        };
-        let excluded_from: Vec<PartitionRef> = cluster.each_partition().filter(is_excluded).collect();
-        let member = self.members.entry(node).or_default();
-        if std::mem::replace(&mut member.serves, excluded_from.is_empty()) && !member.serves {
-            let is_repeated = at < member.excluded_at + REPEAT_TIMEOUTS * conditions.timeouts.election
-                && excluded_from.iter().any(|chain| member.excluded_from.contains(chain))
-                && conditions.were_full.is_empty()
-                && conditions.were_slow.is_empty();
-            member.exclusions = if is_repeated { member.exclusions + 1 } else { 1 };
-            (member.excluded_at, member.excluded_from) = (at, BTreeSet::new());
-        }
-        member.excluded_from.extend(excluded_from);
     }
 
     pub(super) fn check(
@@ -82,7 +47,6 @@ impl ChainLinks {
         message: &ChainMessage,
     ) -> CheckResult {
         match (message, cluster) {
-            (ChainMessage::Knock { .. }, _) => self.check_backoff(at, conditions, sent.from),
             (ChainMessage::Append { of, update }, _) => {
                 self.check_pause(at, conditions, (sent.from, *of), update.sequence())
             }
@@ -101,9 +65,8 @@ impl ChainLinks {
     }
 
     /// Returns the property that a message has put to the test in [`Self::check`].
-    pub(super) fn tested_by(&self, from: usize, message: &ChainMessage) -> Option<Property> {
+    pub(super) fn tested_by(&self, message: &ChainMessage) -> Option<Property> {
         match message {
-            ChainMessage::Knock { .. } if self.members.get(&from)?.exclusions >= 4 => Some(Property::RejoinBackoff),
             ChainMessage::Order { request_id, .. } => self.tries.get(request_id)?.map(|_| Property::EarlyRelay),
             _ => None,
         }
@@ -122,23 +85,6 @@ impl ChainLinks {
         }
         let message = format!("{} sends the new update {sequence} while {group} {id} is reordered", node_id_at(node));
         fail_check(Property::ChainPlacement, message)
-    }
-
-    /// Checks that the wait has grown by the fourth exclusion in a row. It is one election timeout after the second.
-    fn check_backoff(&self, at: u64, conditions: &Conditions, node: usize) -> CheckResult {
-        match self.members.get(&node) {
-            Some(&Membership { serves: false, excluded_at, exclusions: exclusions @ 4.., .. })
-                if at < excluded_at + 3 * conditions.timeouts.election =>
-            {
-                let message = format!(
-                    "{} asks to rejoin {} µs after {exclusions} exclusions in a row",
-                    node_id_at(node),
-                    at - excluded_at
-                );
-                fail_check(Property::RejoinBackoff, message)
-            }
-            _ => Ok(()),
-        }
     }
 }
 

@@ -11,14 +11,14 @@
 //! | conditions.rs | the true state of machines and links, and each node's role under it |
 //! | requests.rs, chain_requests.rs, clocks.rs, clock_history.rs | which requests must succeed, and which must fail |
 //! | answers.rs | the check of each answer, and of its latency, against that duty |
-//! | progress.rs, slow_members.rs | deadlines for hints, rebuilds and voter changes |
+//! | progress.rs, slow_members.rs | deadlines for hints, rebuilds and voter changes; the members that a chain keeps |
 //! | layout_changes.rs | the changes of replicas and voters that need a cause |
 //! | domain_claims.rs | the failure domains that the status names as critical |
 //! | positions.rs | the log positions that members must remember after a power failure |
 //! | status.rs | readiness, the status and `can-stop` |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
 //! | transfers.rs | the pace of streams, hint replay and anti-entropy, and their queues |
-//! | chain_links.rs | relays across a cut link, and the backoff of an unstable chain member |
+//! | chain_links.rs | relays across a cut link, and the pause before a reordering |
 //! | refutations.rs | the place of a refutation in a full SWIM message |
 
 mod answers;
@@ -177,7 +177,7 @@ impl Oracles {
             }
             ServiceEvent::Configured { node, cluster } => {
                 found.checked.insert(Property::StableLayout);
-                oracle.chain_links.on_applied(at, &oracle.conditions, node, cluster);
+                oracle.chain_links.on_applied(at, node, cluster);
                 found.record(None, None, oracle.on_configured(at, cluster));
                 if oracle.conditions.has_only_slow_disks() {
                     found.checked.insert(Property::SlowChainKeepsTwo);
@@ -252,7 +252,6 @@ impl ServiceLevelOracle {
         for (node, machine) in machines.iter().enumerate() {
             let is_restarted = conditions.machines.get(node).is_some_and(|before| before.process != machine.process);
             if is_restarted {
-                self.chain_links.on_restart(node);
                 self.refutations.on_restart(node);
             }
         }
@@ -307,10 +306,7 @@ impl ServiceLevelOracle {
         }
         if let Body::Chain(message) = sent.body {
             found.record(None, None, self.chain_links.check(at, conditions, self.latest.as_ref(), sent, message));
-            self.chain_links
-                .tested_by(sent.from, message)
-                .into_iter()
-                .for_each(|property| found.checked.insert(property));
+            self.chain_links.tested_by(message).into_iter().for_each(|property| found.checked.insert(property));
         }
         let region = conditions.region(sent.to);
         // These messages list keys, and hold no value however long they are.

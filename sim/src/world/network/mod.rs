@@ -151,11 +151,12 @@ impl Network {
 
     /// Returns the round trip of a heartbeat between two nodes. It overtakes all but one frame on each uplink.
     pub(crate) fn round_trip(&self, now: u64, a: u32, b: u32) -> u64 {
-        let latency = SplitMix(self.seed ^ u64::from(self.link(a, b))).latency(&self.plan.latency);
+        let mut rng = SplitMix(SplitMix(self.seed ^ u64::from(self.link(a, b))).next_u64() ^ now);
+        let latencies = rng.latency(&self.plan.latency) + rng.latency(&self.plan.latency);
         let wait = |(bandwidth, wires): &(u64, Vec<Wire>)| {
             [a, b].map(|node| wires[node as usize].next_start(now, Priority::Control, *bandwidth) - now).iter().sum()
         };
-        2 * (latency + self.penalty(a, b)) + self.extra_round_trip(a, b) + self.uplinks.as_ref().map_or(0, wait)
+        latencies + 2 * self.penalty(a, b) + self.extra_round_trip(a, b) + self.uplinks.as_ref().map_or(0, wait)
     }
 
     /// Returns the next report that is due of one of a node's send queues, with the peer.

@@ -21,10 +21,10 @@ pub(super) fn is_ready(cx: &Context, clients: &Clients, hosts: &Hosts) -> bool {
     nodes_ready && is_quiet(cx, hosts) && clients.are_done()
 }
 
-/// Returns whether a member that a chain has excluded repeatedly may still be waiting before it asks to rejoin.
+/// Returns whether a member that was slow, or has kept stalling, may still be kept out of a chain.
 pub(super) fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
     /// The longest wait, in election timeouts.
-    const BACKOFF_TIMEOUTS_MAX: u64 = 16;
+    const BACKOFF_TIMEOUTS_MAX: u64 = 100;
     let has_excluded = |cluster: &ClusterState| {
         let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
         chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
