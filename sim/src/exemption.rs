@@ -139,7 +139,7 @@ exemptions! {
     MovesNeedLinks "moves-need-links" Stated fixed,
     /// With `chain_members_min = 1`, a write may be on one disk alone, so such chains meet no damage.
     SingleDiskChain "single-disk-chain" Stated fixed,
-    /// A chain keeps out a member that was slow or full for up to 100 election timeouts.
+    /// A chain keeps out a member that was slow or full, or has kept stalling, for up to 100 election timeouts.
     RejoinDelay "rejoin-delay" Stated fixed,
     /// Runs that ask for read leases, which are off by default, have clock rates within 1% and suspend no machine. The scenario `slow-clock` shows what happens otherwise.
     LeaseClocks "lease-clocks" Stated fixed,

@@ -79,7 +79,8 @@ struct Reachable<'a> {
     state: &'a ClusterState,
     members: BTreeSet<NodeId>,
     count_by_region: BTreeMap<&'a str, usize>,
-    has_voter_majority: bool,
+    /// The number of further failures that can leave Raft without a majority, or 0 if it has none.
+    voter_margin: usize,
 }
 
 /// Rates every keyspace, given the reachable members. A slow member serves requests, but is no reserve for a failure.
@@ -109,8 +110,8 @@ fn rate_keyspaces(
     for region in members.iter().filter_map(|member| state.region(*member)) {
         *count_by_region.entry(region).or_default() += 1;
     }
-    let has_voter_majority = 2 * working_voters(state, is_reachable, limits) > state.voters().len();
-    let reachable = Reachable { state, members, count_by_region, has_voter_majority };
+    let voter_margin = working_voters(state, is_reachable, limits).saturating_sub(state.voters().len() / 2);
+    let reachable = Reachable { state, members, count_by_region, voter_margin };
     let mut writable = reachable.clone();
     writable.members.retain(|member| !limits.affects(*member));
     let has_bad_disks = writable.members.len() < reachable.members.len();
@@ -296,15 +297,17 @@ impl Reachable<'_> {
     fn margin(&self, partition: PartitionRef, quorum: Quorum) -> usize {
         let replicas = self.state.replicas(partition.group, partition.id);
         let margin = self.margin_among(partition, replicas.old_replicas(), quorum);
-        if self.has_voter_majority {
-            return margin;
-        }
 
         // Only the Raft leader can take a failed member out of a chain, or abort a move whose new replicas have no quorum.
         match (quorum, replicas.stage()) {
-            (Quorum::Chain { .. }, _) if replicas.chain().all().any(|member| !self.members.contains(&member)) => 0,
-            (Quorum::Chain { .. }, _) | (_, Stage::Settled) => margin,
-            (_, Stage::WriteBoth) => margin.min(self.margin_among(partition, replicas.new_replicas(), quorum)),
+            (Quorum::Chain { .. }, _) => {
+                let is_whole = replicas.chain().all().all(|member| self.members.contains(&member));
+                margin.min(self.voter_margin.max(is_whole.into()))
+            }
+            (_, Stage::WriteBoth) if self.voter_margin == 0 => {
+                margin.min(self.margin_among(partition, replicas.new_replicas(), quorum))
+            }
+            (_, Stage::WriteBoth | Stage::Settled) => margin,
         }
     }
 

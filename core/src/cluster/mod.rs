@@ -727,6 +727,8 @@ fn merge_sorted<'a>(
 }
 
 #[cfg(test)]
+mod availability_tests;
+#[cfg(test)]
 mod defaults_tests;
 #[cfg(test)]
 mod layout_tests;

@@ -140,7 +140,8 @@ pub struct Newcomer {
 
 impl Survey {
     /// Returns the index of the most reliable report. Prefers, in order: a node that serves, one that has its data, a
-    /// higher epoch, a node without a slow disk or link, more reachable members, more available partitions, a newer build and a longer uptime.
+    /// higher epoch, a node without a slow disk or link, more reachable members, more available partitions, a newer
+    /// build and a longer uptime.
     pub fn best(reports: &[Self]) -> Option<usize> {
         (0..reports.len()).max_by_key(|&at| reports[at].rank())
     }

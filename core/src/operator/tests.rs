@@ -135,6 +135,13 @@ fn report_from_before_an_admission_is_not_taken_for_a_removal() {
 }
 
 #[test]
+fn view_from_the_end_of_a_cut_link_is_not_preferred_for_its_uptime() {
+    let (whole, mut cut) = (survey(&cluster(3), &[]), survey(&cluster(3), &[3]));
+    node(&mut cut, 0).uptime = Duration::from_secs(9_000);
+    assert_eq!(Survey::best(&[cut.clone(), whole.clone(), cut]), Some(1));
+}
+
+#[test]
 fn serving_member_is_not_replaced_by_a_namesake() {
     let (mut run, mut survey) = (Run::new(Command::Replace("n3".into())), survey(&cluster(3), &[]));
     survey.members[2].link = Link::Rejoining;

@@ -3,7 +3,8 @@
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry, ForwardedLevel};
 use crate::io::message::{
     Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, DiskMessage, ForwardMessage, ForwardOutcome, Found,
-    JoinBase, LinkId, OverlapMessage, QueryDetail, RegionalReply, Replaced, ReplicaReply, ReplicaRequest, Round,
+    JoinBase, LinkId, LinkMessage, OverlapMessage, QueryDetail, QueueWait, RegionalReply, Replaced, ReplicaReply,
+    ReplicaRequest, Round, Shipment, Slowness,
 };
 use crate::io::storage_op::{Fact, Lineage, PeerPosition};
 use crate::tests::*;
@@ -11,7 +12,7 @@ use crate::types::chain_update::{Forgotten, Update};
 use crate::types::codec;
 use crate::types::dedup::Clients;
 use crate::types::id::{Boot, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
-use crate::types::time::Duration;
+use crate::types::time::{Duration, Instant};
 use crate::types::version::{Content, Summary};
 use crate::wire;
 use alloc::boxed::Box;
@@ -65,7 +66,7 @@ fn messages_of_a_removal_have_golden_bytes() {
 fn disk_messages_have_golden_bytes() {
     let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
     let messages = [
-        ("space", DiskMessage::Space { is_full: true, health: None }),
+        ("space", DiskMessage::Space { is_full: true, health: None, accusations: vec![] }),
         ("discard", DiskMessage::Discard { of, key: Key::new("k".into()).unwrap() }),
     ];
     assert_golden("disk", messages.map(|(name, message)| (name, frame(Body::Disk(message)))));
@@ -75,10 +76,28 @@ fn disk_messages_have_golden_bytes() {
 fn disk_health_survives_the_wire() {
     use crate::io::message::DiskHealth::{Failed, Normal, Slow};
     let time = Duration::from_millis(700);
-    let report = |health| frame(Body::Disk(DiskMessage::Space { is_full: false, health }));
+    let report = |health| frame(Body::Disk(DiskMessage::Space { is_full: false, health, accusations: vec![] }));
     for health in [Normal(time), Slow(time), Failed] {
         assert_ne!(report(Some(health)), report(None));
     }
+}
+
+#[test]
+fn link_messages_and_accusations_have_golden_bytes() {
+    let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
+    let (at, time) = (Instant::from_micros(5_000), Duration::from_millis(700));
+    let inquire = |about| Body::Link(LinkMessage::Inquire { about, at });
+    let waits = vec![(NodeId(2), QueueWait { small: Duration::ZERO, large: time })];
+    let accusations = (1..).map(NodeId).zip([Slowness::Stalls(time), Slowness::Link, Slowness::Disk]).collect();
+    let messages = [
+        ("store", inquire(Shipment::Store(ROUND))),
+        ("forward", inquire(Shipment::Forward { request: REQUEST, origin: REQUEST })),
+        ("order", inquire(Shipment::Order { of, request: REQUEST })),
+        ("missing", Body::Link(LinkMessage::Missing { about: Shipment::Updates { of, up_to: 300 }, at })),
+        ("queues", Body::Link(LinkMessage::Queues { waits })),
+        ("accusations", Body::Disk(DiskMessage::Space { is_full: false, health: None, accusations })),
+    ];
+    assert_golden("link", messages.map(|(name, body)| (name, frame(body))));
 }
 
 #[test]

@@ -25,6 +25,7 @@ mod moves;
 mod old_disks;
 mod one_partition;
 mod online_changes;
+mod overload;
 mod partial_reads;
 mod quorum;
 mod raft;

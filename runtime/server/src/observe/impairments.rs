@@ -1,4 +1,5 @@
-//! The members that answer but have a bad disk, a slow link or repeated stalls, by name, for the status, the probes and error messages.
+//! The members that answer but have a bad disk, a slow link or repeated stalls, by name, for the status, the probes
+//! and error messages.
 
 use quorate_core::cluster::availability::WriteLimits;
 use quorate_core::types::id::NodeId;

@@ -93,7 +93,7 @@ impl Host {
 
     fn send(&self, to: NodeId, boot: u64) {
         let mut peers = self.peers.borrow_mut();
-        peers.send(to, &message(boot));
+        peers.send(to, &message(boot), quorate_core::types::time::Instant::ZERO);
         peers.flush();
     }
 

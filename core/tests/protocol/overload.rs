@@ -1,0 +1,87 @@
+//! Overload tests: a value is not sent behind its own first copy, and a long send queue refuses new writes.
+
+use super::harness::{TestCluster, put};
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::input::{Backlog, Input, SendQueue};
+use quorate_core::io::message::{Body, ChainMessage, ReplicaRequest};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Duration;
+
+const STEP: Duration = Duration::from_millis(50);
+
+fn large_value() -> String {
+    "v".repeat(50_000)
+}
+
+fn has_value(body: &Body) -> bool {
+    matches!(body, Body::Replica(ReplicaRequest::Store { .. }) | Body::Chain(ChainMessage::Append { .. }))
+}
+
+/// Reports for `steps` that the queues of `node` hold `bytes`, whose first has been there all along, and send 1 MB/s.
+fn run_with_backlog(cluster: &mut TestCluster, node: u32, peers: &[u32], bytes: u64, steps: u64) {
+    for step in 0..steps {
+        let large = Some(Backlog { bytes, age: STEP.times(step) });
+        for &peer in peers {
+            let queue = SendQueue { large, sent_bytes: 50_000, ..SendQueue::default() };
+            cluster.handle(node, Input::PeerQueue { peer: NodeId(peer), queue });
+        }
+        cluster.run_for(STEP);
+    }
+}
+
+#[test]
+fn value_that_waits_in_the_queue_is_sent_once() {
+    for key in ["k", "cas/k"] {
+        let mut cluster = TestCluster::new(3);
+        let replicas = cluster.replicas(key);
+        cluster.put(replicas[0], key, "warm");
+        cluster.hold(|_, body| has_value(body));
+        let call = cluster.submit(replicas[0], put(key, &large_value()));
+        cluster.deliver();
+        let copies = cluster.held.len();
+
+        run_with_backlog(&mut cluster, replicas[0], &replicas[1..], 100_000, 16);
+        assert!(copies > 0);
+        assert_eq!(cluster.hold(|_, _| false).len(), copies, "{key}");
+        cluster.deliver();
+        assert_eq!(cluster.responses[&call].outcome, Outcome::Stored, "{key}");
+    }
+}
+
+#[test]
+fn value_is_sent_again_only_after_its_receiver_has_missed_it() {
+    for key in ["k", "cas/k"] {
+        let mut cluster = TestCluster::new(3);
+        let head = cluster.replicas(key)[0];
+        cluster.put(head, key, "warm");
+        cluster.hold(|_, body| has_value(body));
+        cluster.dropped_kind = Some("Missing");
+        let call = cluster.submit(head, put(key, &large_value()));
+        cluster.deliver();
+        cluster.held.clear();
+
+        cluster.run_for(STEP.times(8));
+        assert_eq!(cluster.hold(|_, _| false), [], "{key}");
+        cluster.dropped_kind = None;
+        cluster.run_for(STEP.times(11));
+        assert_eq!(cluster.responses[&call].outcome, Outcome::Stored, "{key}");
+    }
+}
+
+#[test]
+fn write_is_refused_only_while_it_would_wait_too_long_for_its_quorum() {
+    for (key, long_queues, is_refused) in [("k", 1, false), ("k", 2, true), ("cas/k", 1, true)] {
+        let mut cluster = TestCluster::new(3);
+        let replicas = cluster.replicas(key);
+        cluster.put(replicas[0], key, "warm");
+        run_with_backlog(&mut cluster, replicas[0], &replicas[1..=long_queues], 900_000, 5);
+        let outcome = cluster.put(replicas[0], key, &large_value()).outcome;
+        assert_eq!(matches!(outcome, Outcome::Overloaded { .. }), is_refused, "{key}: {outcome:?}");
+        assert_eq!(cluster.put(replicas[0], key, "small values overtake").outcome, Outcome::Stored);
+
+        for &peer in &replicas[1..] {
+            cluster.handle(replicas[0], Input::PeerQueue { peer: NodeId(peer), queue: SendQueue::default() });
+        }
+        assert_eq!(cluster.put(replicas[0], key, &large_value()).outcome, Outcome::Stored);
+    }
+}
