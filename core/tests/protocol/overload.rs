@@ -7,7 +7,7 @@ use quorate_core::io::message::{Body, ChainMessage, ReplicaRequest};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Duration;
 
-const STEP: Duration = Duration::from_millis(50);
+const STEP_MILLIS: u64 = 50;
 
 fn large_value() -> String {
     "v".repeat(50_000)
@@ -20,12 +20,12 @@ fn has_value(body: &Body) -> bool {
 /// Reports for `steps` that the queues of `node` hold `bytes`, whose first has been there all along, and send 1 MB/s.
 fn run_with_backlog(cluster: &mut TestCluster, node: u32, peers: &[u32], bytes: u64, steps: u64) {
     for step in 0..steps {
-        let large = Some(Backlog { bytes, age: STEP.times(step) });
+        let large = Some(Backlog { bytes, age: Duration::from_millis(STEP_MILLIS * step) });
         for &peer in peers {
             let queue = SendQueue { large, sent_bytes: 50_000, ..SendQueue::default() };
             cluster.handle(node, Input::PeerQueue { peer: NodeId(peer), queue });
         }
-        cluster.run_for(STEP);
+        cluster.run_for(Duration::from_millis(STEP_MILLIS));
     }
 }
 
@@ -60,10 +60,10 @@ fn value_is_sent_again_only_after_its_receiver_has_missed_it() {
         cluster.deliver();
         cluster.held.clear();
 
-        cluster.run_for(STEP.times(8));
+        cluster.run_for(Duration::from_millis(400));
         assert_eq!(cluster.hold(|_, _| false), [], "{key}");
         cluster.dropped_kind = None;
-        cluster.run_for(STEP.times(11));
+        cluster.run_for(Duration::from_millis(550));
         assert_eq!(cluster.responses[&call].outcome, Outcome::Stored, "{key}");
     }
 }

@@ -18,7 +18,7 @@ use quorate_core::io::message::{
     Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
     Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::io::message::{HintTargets, QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
+use quorate_core::io::message::{Class, HintTargets, QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
 use quorate_core::types::id::{
     Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
 };

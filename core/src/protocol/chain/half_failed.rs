@@ -41,7 +41,9 @@ pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: Node
     // The Raft leader aborts a move to a slow member, unless no other can take the replica.
     let Some(slot) = replicas.old_replicas().find(|it| it.node == member) else { return false };
     if !slot.counted {
-        return (is_slow || has_bad_link(cx, member)) && !needs_slow_member(cx, partition);
+        // The members forgive stalls at different times, so one alone does not abort a join for them.
+        let may_object = replicas.stage() == Stage::Settled || health.accusation(member) == Some(Slowness::Link);
+        return (is_slow || may_object && has_bad_link(cx, member)) && !needs_slow_member(cx, partition);
     }
     // A failed member goes first, and the chain may then need the slow one.
     is_slow

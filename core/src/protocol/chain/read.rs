@@ -87,16 +87,6 @@ impl Chain {
         current: Option<VersionedValue>,
     ) {
         let observation = observe(cx, current.as_ref());
-        // A chain's read does not say how long its client waits, and has no phases.
-        let bytes = observation.state.value.as_ref().filter(|_| !reader.is_for_metadata).map_or(0, |value| value.len());
-        if !cx.admits_reply(
-            reader.from,
-            (reader.request.counter, 0),
-            bytes,
-            cx.shared.config.request_timeout.divided_by(2),
-        ) {
-            return;
-        }
         let answer = match observation.state.expires_at {
             None => ChainAnswer::Found { version: observation.env.version, value: observation.state.value },
             Some(_) => ChainAnswer::Expiring(observation),
@@ -119,7 +109,7 @@ impl Chain {
         if has_lease || link.members.all().count() == 1 {
             let chain = link.chain;
             cx.trace_request(|| ChainNotice::AnsweredAlone { of: chain });
-            return cx.send(read.from, read.into_reply());
+            return send_answer(cx, read);
         }
         link.pending_reads.unconfirmed.push(read);
         Self::start_confirmation(cx, link);
@@ -155,9 +145,7 @@ impl Chain {
         missing.remove(&from);
         if missing.is_empty() {
             let (_, answers) = link.pending_reads.confirming.take().expect("checked above");
-            for read in answers {
-                cx.send(read.from, read.into_reply());
-            }
+            answers.into_iter().for_each(|read| send_answer(cx, read));
             Self::start_confirmation(cx, link);
         }
     }
@@ -169,6 +157,15 @@ impl Chain {
         let woken: Vec<(u64, ReadRequest)> =
             link.pending_reads.awaiting_commit.extract_if(.., |(at, _)| *at <= committed).collect();
         woken.into_iter().for_each(|(_, reader)| self.look_up(cx, partition, reader));
+    }
+}
+
+/// Sends a confirmed answer, unless the send queue has no room for its value.
+fn send_answer(cx: &mut Context<'_>, read: UnconfirmedRead) {
+    // A chain's read does not say how long its client waits, and has no phases.
+    let within = cx.shared.config.request_timeout.divided_by(2);
+    if cx.admits_reply(read.from, (read.request.counter, 0), read.value_bytes(), within) {
+        cx.send(read.from, read.into_reply());
     }
 }
 

@@ -40,6 +40,16 @@ impl UnconfirmedRead {
         }
     }
 
+    /// Returns the size of the value that a read of one key has found.
+    pub(super) fn value_bytes(&self) -> usize {
+        let value = match &self.result {
+            ReadResult::Key(ChainAnswer::Found { value, .. }) => value,
+            ReadResult::Key(ChainAnswer::Expiring(observed)) => &observed.state.value,
+            ReadResult::Key(_) | ReadResult::Page(_) => &None,
+        };
+        value.as_ref().map_or(0, |value| value.len())
+    }
+
     fn refusal(&self) -> Body {
         match self.result {
             ReadResult::Key(_) => elsewhere(self.request),

@@ -69,8 +69,10 @@ impl Penalties {
 
     pub(super) fn on_excluded(&mut self, member: NodeId, election: Duration, now: Instant) {
         let penalty = self.members.entry(member).or_default();
-        if !core::mem::replace(&mut penalty.is_excluded, true) && now >= penalty.next_exclusion_at {
-            let cost = election.times(INCIDENT_TIMEOUTS_MAX);
+        let cost = election.times(INCIDENT_TIMEOUTS_MAX);
+        // The exclusion of an accused member is no new evidence. Others may accuse it for a moment longer than this node.
+        let is_accused = penalty.zero_at + cost > now + election.times(ACCUSED_TIMEOUTS);
+        if !core::mem::replace(&mut penalty.is_excluded, true) && now >= penalty.next_exclusion_at && !is_accused {
             penalty.next_exclusion_at = now + cost;
             penalty.charge(cost, election, now);
         }

@@ -59,6 +59,8 @@ struct Queue {
     rate: Option<u64>,
     /// The reads whose reply has joined the queue, each with that time.
     replies: VecDeque<(ReadId, Instant)>,
+    /// The time of the last reply, and the bytes of all that have joined then. No report has counted them yet.
+    unreported: (Instant, u64),
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -172,12 +174,13 @@ impl Health {
         let is_queued = |at: Instant| queue.all.since.is_some_and(|since| since <= at);
         let has_left = |(_, at): &mut (ReadId, Instant)| *at < queue.reported_at && !is_queued(*at);
         while queue.replies.pop_front_if(has_left).is_some() {}
-        if queue.replies.iter().any(|(queued, _)| *queued == read)
-            || queue.wait(self.timeouts).of(bytes).times(2) > within
-        {
+        let unreported = if queue.unreported.0 == now { queue.unreported.1 } else { 0 };
+        let wait = queue.wait(self.timeouts).of(bytes) + queue.time_for(unreported, self.timeouts);
+        if wait.times(2) > within || queue.replies.iter().any(|(queued, _)| *queued == read) {
             return false;
         }
 
+        queue.unreported = (now, unreported + bytes as u64);
         if queue.all.since.is_some() && !limits.is_reached(Limit::QueuedValues, queue.replies.len()) {
             queue.replies.push_back((read, now));
         }
@@ -243,13 +246,13 @@ impl Queue {
         Some(rate.saturating_mul(needed.as_micros()) / elapsed)
     }
 
-    fn wait(&self, timeouts: Timeouts) -> QueueWait {
+    fn time_for(&self, bytes: u64, timeouts: Timeouts) -> Duration {
         let rate = self.rate.or_else(|| self.first_rate(timeouts));
-        let time = |lane: Lane| match rate {
-            _ if self.is_full => timeouts.request,
-            Some(rate) => Duration::from_micros(lane.bytes.saturating_mul(1_000_000) / rate.max(RATE_MIN)),
-            None => Duration::ZERO,
-        };
+        rate.map_or_default(|rate| Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(RATE_MIN)))
+    }
+
+    fn wait(&self, timeouts: Timeouts) -> QueueWait {
+        let time = |lane: Lane| if self.is_full { timeouts.request } else { self.time_for(lane.bytes, timeouts) };
         QueueWait { small: time(self.small), large: time(self.all) }
     }
 }

@@ -165,7 +165,7 @@ mod tests {
             let [a, b, c, up, holders] = [0, 3, 6, 9, 12].map(|shift| set(state >> shift & 7));
             let accuses = [a, b, c];
             let is_slow = |member: &NodeId| {
-                let voters = set(7).into_iter().filter(|it| it != member && up.contains(it) && holders.contains(it));
+                let voters = (0..3).map(NodeId).filter(|it| it != member && up.contains(it) && holders.contains(it));
                 let votes = voters.clone().filter(|voter| accuses[voter.0 as usize].contains(member));
                 2 * votes.count() > voters.count() + 1 || accuses[member.0 as usize].contains(member)
             };

@@ -1,5 +1,6 @@
 //! Tells whether the cluster has come to rest, and if not, what it still waits for.
 
+use crate::node_settings::longest_election;
 use crate::oracle::node_id_at;
 use crate::world::clients::Clients;
 use crate::world::context::Context;
@@ -29,7 +30,7 @@ pub(super) fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
         let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
         chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
     };
-    cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * cx.plan.shape.timeouts.election
+    cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * longest_election(&cx.plan.shape.timeouts)
         && hosts.all.iter().filter_map(|host| host.cluster()).any(has_excluded)
 }
 
