@@ -269,7 +269,7 @@ fn member_that_is_excluded_after_each_join_backs_off() {
     let mut cluster = running("abc", 3, short_timeouts());
     let tail = serving(&cluster, 1)[2];
     let mut absences = Vec::new();
-    for _ in 0..5 {
+    while absences.len() < 15 && absences.last().is_none_or(|steps| *steps < 12) {
         let mut steps = 0;
         while serving(&cluster, 1).contains(&tail) {
             exclude(&mut cluster, tail);
@@ -281,7 +281,7 @@ fn member_that_is_excluded_after_each_join_backs_off() {
         }
         absences.push(steps);
     }
-    assert!(absences[0] < 12 && absences[4] >= 24, "tenths of a second: {absences:?}");
+    assert!(absences.len() > 3 && (200..320).contains(absences.last().unwrap()), "tenths of a second: {absences:?}");
 }
 
 #[test]

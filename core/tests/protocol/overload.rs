@@ -9,6 +9,12 @@ use quorate_core::types::time::Duration;
 
 const STEP_MILLIS: u64 = 50;
 
+fn running() -> TestCluster {
+    let mut cluster = TestCluster::with_leader(3);
+    cluster.run_for(Duration::from_secs(1));
+    cluster
+}
+
 fn large_value() -> String {
     "v".repeat(50_000)
 }
@@ -32,7 +38,7 @@ fn run_with_backlog(cluster: &mut TestCluster, node: u32, peers: &[u32], bytes: 
 #[test]
 fn value_that_waits_in_the_queue_is_sent_once() {
     for key in ["k", "cas/k"] {
-        let mut cluster = TestCluster::new(3);
+        let mut cluster = running();
         let replicas = cluster.replicas(key);
         cluster.put(replicas[0], key, "warm");
         cluster.hold(|_, body| has_value(body));
@@ -51,7 +57,7 @@ fn value_that_waits_in_the_queue_is_sent_once() {
 #[test]
 fn value_is_sent_again_only_after_its_receiver_has_missed_it() {
     for key in ["k", "cas/k"] {
-        let mut cluster = TestCluster::new(3);
+        let mut cluster = running();
         let head = cluster.replicas(key)[0];
         cluster.put(head, key, "warm");
         cluster.hold(|_, body| has_value(body));
@@ -71,7 +77,7 @@ fn value_is_sent_again_only_after_its_receiver_has_missed_it() {
 #[test]
 fn write_is_refused_only_while_it_would_wait_too_long_for_its_quorum() {
     for (key, long_queues, is_refused) in [("k", 1, false), ("k", 2, true), ("cas/k", 1, true)] {
-        let mut cluster = TestCluster::new(3);
+        let mut cluster = running();
         let replicas = cluster.replicas(key);
         cluster.put(replicas[0], key, "warm");
         run_with_backlog(&mut cluster, replicas[0], &replicas[1..=long_queues], 900_000, 5);

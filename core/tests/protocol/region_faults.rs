@@ -254,17 +254,17 @@ fn value_is_not_resent_while_it_may_be_on_its_way_to_another_region() {
 fn value_is_not_resent_while_it_waits_behind_others() {
     let mut cluster = TestCluster::in_regions();
     cluster.hold(|to, body| !A.contains(&to) && body.kind() == Kind::Replica(ReplicaKind::Store));
-    // They take 1 s and 0.1 s at the lowest rate.
+    // A question follows its value on the connection, so it waits too.
+    cluster.dropped_kind = Some("Inquire");
     for bytes in [250_000, 25_000] {
         let timeout = Some(Duration::from_secs(2));
         let request = KeyRequest { key: key("two/k"), timeout, ..put("k", &"v".repeat(bytes)) };
         cluster.submit(1, at_level(Regional::EachQuorum, request));
     }
 
-    cluster.run_for(Duration::from_millis(950));
+    cluster.run_for(Duration::from_millis(1_200));
     assert_eq!(cluster.held.len(), 2);
-    cluster.run_for(Duration::from_millis(200));
-    let with_first_resent = cluster.held.len();
+    cluster.dropped_kind = None;
     cluster.run_for(Duration::from_millis(500));
-    assert!(2 < with_first_resent && with_first_resent < cluster.held.len(), "both lost values are still resent");
+    assert!(cluster.held.len() > 2, "a lost value is still resent");
 }

@@ -241,7 +241,7 @@ impl Oracles {
             available: AvailabilityOracle::new(plan),
             service_level: ServiceLevelOracle::new(plan).filter(|_| plan.frontend.is_none()),
             load: LoadOracle::new(timeout.waiting_bytes_max),
-            recovery: RecoveryOracle::new(plan),
+            recovery: RecoveryOracle::new(plan, has_documented_timing(&plan.shape)),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
             detection: DetectionOracle::new(plan),

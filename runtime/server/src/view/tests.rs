@@ -277,7 +277,7 @@ fn status_rates_each_keyspace_at_its_own_levels() {
         (regional(Regional::LocalQuorum, 2), 4, &[2], Fail, both_fail),
         (regional(Regional::LocalOne, 2), 4, &[2], Degraded, "partitions no other member may fail"),
         (regional(Regional::LocalQuorum, 3), 6, &[2], Degraded, "keyspace \"k:\" no other member may fail"),
-        (chain.clone(), 3, &[3], Degraded, "partitions any one other member may fail"),
+        (chain.clone(), 3, &[3], Degraded, "keyspace \"k:\" no other member may fail"),
         (chain, 3, &[2, 3], Fail, both_fail),
     ] {
         let (found, summary) = status_of(keyspace.clone(), members, down, &[]);

@@ -4,7 +4,6 @@
 //! the plan's operations and faults, so they stay true while a plan shrinks.
 
 use super::super::property::{CheckResult, Property, fail_check};
-use super::super::service_level::has_documented_timing;
 use crate::history::{Ending, OpRecord};
 use quorate_core::types::id::NodeId;
 use quorate_traces::{Fault, Op, OpKind, Plan};
@@ -51,13 +50,13 @@ enum PeriodKind {
 }
 
 impl RecoveryOracle {
-    pub(crate) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan, has_documented_timing: bool) -> Self {
         let cluster = &plan.shape.cluster;
         let is_plain = plan.realistic.is_some()
             && plan.is_workload_only()
             && plan.triggers.is_empty()
             && plan.frontend.is_none()
-            && has_documented_timing(&plan.shape)
+            && has_documented_timing
             && cluster.regions == 1
             && cluster.keyspaces.iter().all(|keyspace| (keyspace.n, keyspace.w) == (3, 2));
         let periods = match plan.uplink_bandwidth {
