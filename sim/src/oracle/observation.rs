@@ -145,7 +145,7 @@ pub(crate) enum Observation<'a> {
     /// A node's clocks after it has handled an input, at real time `at`.
     Clock { node: usize, at: u64, read: Now, clock: Hlc },
     /// A peer reads a node's clocks, at real time `at`.
-    ClockRead { node: usize, at: u64, read: Now },
+    ClockRead { node: usize, at: u64, read: Now, round_trip: u64 },
     /// A node announces that it does not trust its wall clock.
     ClockDistrusted,
     /// A node has processed a message that carried the HLC value `clock`.

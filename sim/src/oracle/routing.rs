@@ -300,7 +300,10 @@ impl Oracles {
         match seen {
             Observation::ClockReceived { node, read, clock } => self.clocks.on_clock_received(node, read, clock),
             Observation::TrustsRegion { node, peers } => self.clocks.on_trusts_region(node, peers),
-            Observation::ClockRead { node, at, read } => self.clocks.record_reading(node, at, read),
+            Observation::ClockRead { node, at, read, round_trip } => {
+                self.clocks.on_round_trip(round_trip);
+                self.clocks.record_reading(node, at, read);
+            }
             Observation::ClockDistrusted => self.clocks.on_distrust(),
             Observation::ClockReset { node, read } => {
                 violations.record(None, None, self.clocks.check_reset(node, read))

@@ -129,7 +129,7 @@ impl Hosts {
         };
         if link.last_wall_clock_report.is_none_or(is_report_due) {
             link.last_wall_clock_report = Some((cx.now, ahead));
-            cx.observe(Observation::ClockRead { node: peer, at: cx.now, read });
+            cx.observe(Observation::ClockRead { node: peer, at: cx.now, read, round_trip });
             // The reading has travelled for half of the round trip.
             let wall = WallTime::from_micros(read.wall.as_micros() - round_trip / 2);
             self.feed_input(cx, node, Input::PeerWallClock { peer: NodeId(peer as u32 + 1), within, wall });

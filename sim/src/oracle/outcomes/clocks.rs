@@ -214,6 +214,13 @@ impl ClockOracle {
         (state.last_ticks, state.wall_clock_max_ticks, state.pending_reset) = (0, state.wall_clock_ever_ticks, None);
     }
 
+    /// Records the round trip of a heartbeat, to within which its reading is known. A node ignores one of over a second.
+    pub(crate) fn on_round_trip(&mut self, micros: u64) {
+        if micros <= 1_000_000 {
+            self.age_max = self.age_max.max(micros as i64);
+        }
+    }
+
     /// Records a reading of the node's clocks at real time `at`.
     pub(crate) fn record_reading(&mut self, node: usize, at: u64, read: Now) {
         let step = self.offset_unit();
