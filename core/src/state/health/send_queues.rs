@@ -27,6 +27,8 @@ const RATE_MIN: u64 = 32_000;
 /// the interval at which that period moves on.
 const RATE_EVIDENCE_DIVISOR: u64 = 8;
 const RATE_PERIOD_DIVISOR: u64 = 4;
+/// The age up to which a rate applies to a new backlog.
+const RATE_LIFETIME_DIVISOR: u64 = 2;
 /// A queue that has not moved for this long waits for the peer, and its further delay is charged to that.
 const STALL_DIVISOR: u64 = 4;
 /// The wait that a transfer may cause.
@@ -55,8 +57,9 @@ struct Queue {
     moved_at: Instant,
     /// The starts of the last two periods of the current backlog, each with the bytes that have been sent since.
     periods: [(Instant, u64); 2],
-    /// In bytes per second. It outlasts a backlog, so that the next one is limited from its start.
+    /// In bytes per second. It outlasts a backlog, so that one that follows soon is limited from its start.
     rate: Option<u64>,
+    measured_at: Instant,
     /// The reads whose reply has joined the queue, each with that time.
     replies: VecDeque<(ReadId, Instant)>,
     /// The time of the last reply, and the bytes of all that have joined then. No report has counted them yet.
@@ -215,6 +218,8 @@ impl Queue {
         let share = |divisor| timeouts.request.divided_by(divisor);
         if self.all.since.is_none() {
             (self.periods, self.moved_at) = ([(now, 0); 2], now);
+            // It may have shared the uplink with other queues, which are empty now.
+            self.rate.take_if(|_| now > self.measured_at + share(RATE_LIFETIME_DIVISOR));
         } else if sent_bytes > 0 {
             self.periods.iter_mut().for_each(|(_, bytes)| *bytes += sent_bytes);
             self.moved_at = now;
@@ -226,6 +231,7 @@ impl Queue {
         // A queue that has emptied may have been idle for most of the time since its last report.
         if all.is_some() && now.since(start) > share(RATE_EVIDENCE_DIVISOR) {
             self.rate = Some(sent.saturating_mul(1_000_000) / now.since(start).as_micros());
+            self.measured_at = now;
         }
         if now >= self.periods[1].0 + share(RATE_PERIOD_DIVISOR) {
             self.periods = [self.periods[1], (now, 0)];
