@@ -163,7 +163,7 @@ impl Outbox {
             }
             Priority::Bulk => {
                 self.bulk_bytes += bytes;
-                self.bulk.push_back((encoded.into_frames().into_iter().collect(), span));
+                self.bulk.push_back((encoded.into_frames().collect(), span));
             }
         }
         self.share.set(self.len());

@@ -85,7 +85,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
 fn resize(plan: &mut Plan, nodes: u32) {
     let shape = &mut plan.shape;
     shape.cluster.nodes = nodes;
-    shape.clocks.resize(nodes as usize, shape.clocks[0].clone());
+    shape.clocks.resize(nodes as usize, shape.clocks[0]);
     shape.service.as_mut().expect("a realistic plan has a service").told_after.resize(nodes as usize, 0);
 }
 
