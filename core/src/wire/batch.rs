@@ -43,7 +43,8 @@ const FIXED_BYTES_MAX: usize = 128;
 /// The fields of an origin, or of a head.
 type Words = [u64; 5];
 
-/// Collects messages to one peer in a batch frame, which has [`Priority::Small`]. [`super::Decoder`] returns them in order.
+/// Collects messages to one peer in a batch frame, which has [`super::Priority::Small`]. [`super::Decoder`]
+/// returns them in order.
 #[derive(Debug, Default)]
 pub struct Batch {
     payload: BytesMut,
