@@ -37,8 +37,8 @@ pub(crate) fn refresh_space(cx: &mut Context<'_>, is_serving: bool) {
 
 pub(crate) fn on_disk_failed(cx: &mut Context<'_>, is_serving: bool) {
     cx.shared.health.on_disk_failed(cx.now.monotonic);
-    let has_news = judge(cx);
-    send_reports(cx, is_serving, has_news);
+    let must_tell_all = update_verdict(cx);
+    send_reports(cx, is_serving, must_tell_all);
     cx.schedule_disk_check();
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn on_report(
 
 /// Updates the verdict, and reports at once if this node accuses other members than before.
 pub(crate) fn on_observation(cx: &mut Context<'_>, is_serving: bool) {
-    if judge(cx) && is_serving {
+    if update_verdict(cx) && is_serving {
         send_reports(cx, is_serving, true);
     }
 }
@@ -73,29 +73,29 @@ pub(crate) fn on_timeout(cx: &mut Context<'_>, is_serving: bool) -> bool {
     sometimes!(cx, is_slow(cx) && !was_slow, "disk health: a disk becomes slow");
     sometimes!(cx, was_slow && !is_slow(cx), "disk health: a slow disk recovers");
 
-    let has_news = judge(cx) || !cx.shared.health.accusations().is_empty();
-    send_reports(cx, is_serving, has_news && is_serving);
+    let must_tell_all = update_verdict(cx) || !cx.shared.health.accusations().is_empty();
+    send_reports(cx, is_serving, must_tell_all && is_serving);
     if cx.shared.health.continues_checks() {
         cx.schedule_disk_check();
     }
     cx.shared.health.needs_probe_write()
 }
 
-fn judge(cx: &mut Context<'_>) -> bool {
-    let has_news = cx.shared.health.judge(&cx.shared.cluster, cx.now.monotonic);
+fn update_verdict(cx: &mut Context<'_>) -> bool {
+    let has_changed = cx.shared.health.update_verdict(&cx.shared.cluster, cx.now.monotonic);
     if cx.shared.health.knows_accusations() {
         cx.schedule_disk_check();
     }
-    has_news
+    has_changed
 }
 
-/// Reports a bad disk to all peers, and a normal one to those that have a slow one. With `has_news`, all get a report.
-fn send_reports(cx: &mut Context<'_>, is_serving: bool, has_news: bool) {
+/// Reports a bad disk to all peers, and a normal one to those that have a slow one. With `must_tell_all`, all get a report.
+fn send_reports(cx: &mut Context<'_>, is_serving: bool, must_tell_all: bool) {
     let own = cx.shared.health.own_disk();
     for peer in cx.shared.disk_report_targets(is_serving) {
         let is_compared = cx.shared.health.slow_write_time(peer) > Duration::ZERO;
         let health = own.filter(|health| is_compared || !matches!(health, DiskHealth::Normal(_)));
-        if health.is_some() || has_news {
+        if health.is_some() || must_tell_all {
             send(cx, peer, health);
         }
     }

@@ -45,7 +45,7 @@ impl Health {
     }
 
     /// Draws the conclusions from all observations. Returns whether this node accuses other members than before.
-    pub(crate) fn judge(&mut self, cluster: &ClusterState, now: Instant) -> bool {
+    pub(crate) fn update_verdict(&mut self, cluster: &ClusterState, now: Instant) -> bool {
         self.forget_idle_queues(now);
         self.compare_links(cluster, now);
         let lifetime = report_lifetime(self.timeouts.request);
