@@ -6,12 +6,14 @@
 
 use super::Chain;
 use super::link::{Link, LinkState};
+use super::members_min::can_spare_slow_member;
 use super::probes::PROBE_ROUND;
 use super::timing::{SuccessorTimeouts, is_remote};
 use crate::io::message::{Body, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
+use crate::types::time::{Duration, Instant};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -100,8 +102,7 @@ impl Chain {
     pub(super) fn on_peer_behind(&mut self, cx: &Context<'_>, partition: PartitionRef, peer: NodeId) {
         let is_successor = |link: &&mut Link| link.members.successor(cx.shared.me) == Some(peer);
         if let Some(link) = self.links.get_mut(&partition).filter(is_successor) {
-            let allowed = link.flow.write_time.times(CONFIGURATION_WRITES);
-            if link.flow.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
+            if link.flow.successor_lag.is_some_and(|(_, since)| may_still_store(cx, partition, link, peer, since)) {
                 link.successor_seen_at = cx.instant();
             }
             // It reports its progress when it has the epoch, which triggers the resend.
@@ -109,6 +110,17 @@ impl Chain {
         }
         self.hasten_requests(cx, partition, peer);
     }
+}
+
+/// Returns whether a successor that has lacked the chain's epoch `since` then still gets time to store it.
+///
+/// It applies each earlier change first, so no number of writes bounds that time. A chain that cannot spare it waits for as
+/// long as a request would, and beyond that while the successor reports a disk that is slow but works.
+fn may_still_store(cx: &Context<'_>, partition: PartitionRef, link: &Link, peer: NodeId, since: Instant) -> bool {
+    let (health, waited) = (&cx.shared.health, cx.instant().since(since));
+    let is_only_slow = waited < cx.shared.config.request_timeout || health.slow_write_time(peer) > Duration::ZERO;
+    waited < link.flow.write_time.times(CONFIGURATION_WRITES)
+        || is_only_slow && health.can_store(peer) && !can_spare_slow_member(cx, partition)
 }
 
 /// Returns whether a chain's members ask for their successor's progress before they resend.
