@@ -640,7 +640,7 @@ impl Protocols {
                     self.config_log.propose(cx, change);
                 }
                 if let Some(written_off) = self.data_loss.next_write_off(cx).filter(|_| is_serving) {
-                    let hint_steps = self.hints.overflow_partitions(&written_off);
+                    let hint_steps = self.hints.on_write_off(cx, &written_off);
                     self.data_loss.write_off(cx, written_off, hint_steps);
                 }
             }

@@ -36,8 +36,6 @@ use crate::types::id::{Epoch, Owner, PartitionRef, StoreToken};
 use crate::types::keyspace::{Consistency, Keyspace, Need};
 use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
-use crate::types::row::{RowKind, RowRange};
-use crate::types::version::Hlc;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -139,13 +137,6 @@ impl DataLoss {
         // A damaged chain replica's position no longer shows what it is missing. Delete it to force a full transfer.
         let chains = written_off.partitions.iter().filter(|&&(group, _)| cx.shared.cluster.is_chain(group));
         more.extend(chains.map(|&(group, partition)| Step::Delete { row: row_at(update_range(group, partition), 0) }));
-        // Salvage can restore fallback records that were handed off long ago, and whose tombstones are purged.
-        let collected = written_off
-            .partitions
-            .iter()
-            .filter(|(group, partition)| cx.shared.cluster.gc_floor(*group, *partition) > Hlc::ZERO);
-        let ranges = collected.map(|&(group, partition)| RowRange { kind: RowKind::Hint, group, partition });
-        more.extend(ranges.map(|range| Step::DeleteRange { range, after: None, bytes_max: u32::MAX }));
         let steps = NonEmpty { first: Step::WriteOff(Box::new(written_off.clone())), more };
         let token = cx.store(Owner::DataLoss, StoreOp::Apply { steps });
         self.in_flight = Some((token, written_off));
@@ -234,6 +225,7 @@ fn should_abandon_copy(
 mod tests {
     use super::*;
     use crate::types::id::{GroupId, PartitionId};
+    use crate::types::row::{RowKind, RowRange};
     use bytes::Bytes;
 
     #[test]

@@ -51,9 +51,7 @@ mod transfer;
 use crate::cluster::{KeyLocation, PartitionConfig};
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage, ReplicaRequest};
-use crate::io::storage_op::{
-    DurableState, Fact, HintBacklog, HintTarget, Step, StoreError, StoreOp, StoreOutcome, WrittenOff,
-};
+use crate::io::storage_op::{DurableState, Fact, HintBacklog, HintTarget, Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::HintTimer;
 use crate::state::context::{Context, FallbackRecord, NodeState};
 use crate::types::coverage::sometimes;
@@ -246,22 +244,6 @@ impl Hints {
         generation: Epoch,
     ) {
         cx.send(replica, Body::Hint(HintMessage::Filled { group, partition, generation }));
-    }
-
-    /// Marks the backlogs of these partitions as overflowed, because some of their hints may have been lost. Returns
-    /// the steps that persist this.
-    pub(crate) fn overflow_partitions(&mut self, written_off: &WrittenOff) -> Vec<Step> {
-        let mut steps = Vec::new();
-        let backlog = self
-            .backlogs
-            .iter_mut()
-            .filter(|(target, _)| written_off.partitions.contains(&(target.group, target.partition)));
-        for (&target, backlog) in backlog {
-            backlog.everything = true;
-            steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
-            self.handoffs.get_mut(&target.replica).into_iter().for_each(|handoff| handoff.on_hint_dropped(target));
-        }
-        steps
     }
 
     /// Handles changed replica sets. If this node holds fallback records for a partition, its new replicas may lack all

@@ -5,11 +5,14 @@
 
 use super::{Hints, KeyHint, RecordLocation, StorePurpose};
 use crate::io::effect::HintNotice;
-use crate::io::storage_op::{Fact, HintBacklog, HintTarget};
+use crate::io::storage_op::{Fact, HintBacklog, HintTarget, Step, WrittenOff};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner};
+use crate::types::row::{RowKind, RowRange};
 use crate::types::time::{Duration, Instant};
+use crate::types::version::Hlc;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -26,6 +29,38 @@ pub(super) enum Comparison {
 }
 
 impl Hints {
+    /// Gives up the hints of partitions whose rows are written off, and returns the steps to apply with the write-off.
+    ///
+    /// Some hints may be lost, so the backlogs overflow. Others may return although they were delivered long ago. No
+    /// backlog counts those, so nothing else would delete them.
+    pub(crate) fn on_write_off(&mut self, cx: &Context<'_>, written_off: &WrittenOff) -> Vec<Step> {
+        let mut steps = Vec::new();
+        let mut standing_in = BTreeSet::new();
+        for (&target, backlog) in &mut self.backlogs {
+            let partition = (target.group, target.partition);
+            if written_off.partitions.contains(&partition) {
+                backlog.everything = true;
+                standing_in.extend(backlog.stands_in.then_some(partition));
+                steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
+                self.handoffs.get_mut(&target.replica).into_iter().for_each(|handoff| handoff.on_hint_dropped(target));
+            }
+        }
+
+        for &(group, partition) in &written_off.partitions {
+            let delete_all = |kind| Step::DeleteRange {
+                range: RowRange { kind, group, partition },
+                after: None,
+                bytes_max: u32::MAX,
+            };
+            steps.push(delete_all(RowKind::Missed));
+            // A fallback record that returns could also revive a key whose tombstone is purged.
+            if !standing_in.contains(&(group, partition)) || cx.shared.cluster.gc_floor(group, partition) > Hlc::ZERO {
+                steps.push(delete_all(RowKind::Hint));
+            }
+        }
+        steps
+    }
+
     /// Returns whether anti-entropy is to find what a target lacks. If so, its missed writes are recorded by key again.
     pub(super) fn defer_to_anti_entropy(&mut self, cx: &Context<'_>, target: HintTarget, backlog: HintBacklog) -> bool {
         // A former fallback that has become a replica replays its records to itself, and cannot compare with itself.
