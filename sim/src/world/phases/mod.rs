@@ -216,6 +216,11 @@ impl Phase {
                 };
                 self.check_deadline(cx, (clients, hosts, service), deadline, "the final anti-entropy round completed");
             }
+            // A member that waits for its readmission keeps asking, so the measurement begins after it.
+            Self::Idle { deadline, until, .. } if may_back_off(cx, hosts) => {
+                let deadline = deadline.saturating_add(cx.now + IDLE_DURATION - until);
+                *self = enter_idle(cx, clients, hosts, service, deadline);
+            }
             Self::Idle { deadline, until, before, epoch, comparisons } if cx.now >= until => {
                 let (span, sent) = (cx.now + IDLE_DURATION - until, hosts.sent.since(before));
                 // The cluster is not idle while partitions move, values expire, or messages delayed by a fault arrive.
