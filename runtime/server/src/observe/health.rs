@@ -176,14 +176,16 @@ impl Health {
                 more => format!("any {more} {others}members"),
             };
             let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
-            add(format!("in {share} partitions {tolerated} may fail"));
-            for KeyspaceHealth { prefix, availability, .. } in keyspaces {
-                match availability.failures_tolerated {
-                    own if own >= failures_tolerated => {}
-                    0 => add(format!("at the levels of keyspace \"{prefix}\" no {others}member may fail")),
-                    own => add(format!("at the levels of keyspace \"{prefix}\" only {own} may fail")),
-                }
-            }
+            let exception = |KeyspaceHealth { prefix, availability, .. }: &KeyspaceHealth| {
+                let tolerated = match availability.failures_tolerated {
+                    own if own >= failures_tolerated => return None,
+                    0 => format!("no {others}member"),
+                    own => format!("only {own}"),
+                };
+                Some(format!(", but at the levels of keyspace \"{prefix}\" {tolerated} may fail"))
+            };
+            let exceptions: String = keyspaces.iter().filter_map(exception).collect();
+            add(format!("in {share} partitions {tolerated} may fail{exceptions}"));
         } else if lost == all {
             add("no quorum: requests that need a majority of all replicas fail".to_owned());
         } else {

@@ -269,7 +269,7 @@ fn status_rates_each_keyspace_at_its_own_levels() {
     let both_fail = "; in keyspace \"k:\" reads and writes fail in all 16 partitions";
     for (keyspace, members, down, verdict, end) in [
         (counts([3, 2, 2]), 3, &[][..], Ok, "partitions any one member may fail"),
-        (counts([3, 1, 3]), 3, &[], Ok, "; at the levels of keyspace \"k:\" no member may fail"),
+        (counts([3, 1, 3]), 3, &[], Ok, ", but at the levels of keyspace \"k:\" no member may fail"),
         (counts([3, 1, 3]), 3, &[3], Fail, "; in keyspace \"k:\" writes fail in all 16 partitions"),
         (counts([3, 3, 1]), 3, &[3], Fail, "; in keyspace \"k:\" reads fail in all 16 partitions"),
         (Keyspace { sloppy: true, ..counts([3, 1, 3]) }, 4, &[3], Degraded, "partitions no other member may fail"),
