@@ -6,6 +6,7 @@ use quorate_core::io::input::{Backlog, Input, SendQueue};
 use quorate_core::io::message::{Body, ChainMessage, ReplicaRequest};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Duration;
+use std::assert_matches;
 
 const STEP_MILLIS: u64 = 50;
 
@@ -90,4 +91,29 @@ fn write_is_refused_only_while_it_would_wait_too_long_for_its_quorum() {
         }
         assert_eq!(cluster.put(replicas[0], key, &large_value()).outcome, Outcome::Stored);
     }
+}
+
+#[test]
+fn other_coordinators_accept_writes_as_soon_as_a_queue_has_drained() {
+    let mut cluster = running();
+    let [head, next, tail] = cluster.replicas("cas/k")[..] else { panic!() };
+    run_with_backlog(&mut cluster, head, &[next], 1_900_000, 8);
+    assert_matches!(cluster.put(tail, "cas/k", &large_value()).outcome, Outcome::Overloaded { .. });
+
+    cluster.handle(head, Input::PeerQueue { peer: NodeId(next), queue: SendQueue::default() });
+    cluster.deliver();
+    assert_eq!(cluster.put(tail, "cas/k", &large_value()).outcome, Outcome::Stored);
+}
+
+#[test]
+fn heartbeat_that_overtakes_a_value_does_not_make_its_queue_seem_slow() {
+    let mut cluster = running();
+    let [head, next, _] = cluster.replicas("cas/k")[..] else { panic!() };
+    for (millis, sent_bytes) in [(0, 0), (STEP_MILLIS, 100)] {
+        cluster.run_for(Duration::from_millis(millis));
+        let large = Some(Backlog { bytes: 50_000, age: Duration::from_millis(millis) });
+        let queue = SendQueue { large, sent_bytes, ..SendQueue::default() };
+        cluster.handle(head, Input::PeerQueue { peer: NodeId(next), queue });
+    }
+    assert_eq!(cluster.put(head, "cas/k", &large_value()).outcome, Outcome::Stored);
 }

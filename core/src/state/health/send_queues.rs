@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 const OVERHEAD_BYTES: usize = 2 << 10;
 /// The rate that a queue is taken to have at least, in bytes per second. A few messages before a stalled peer refuse nothing.
 const RATE_MIN: u64 = 32_000;
+/// Fewer sent bytes than these give no first rate. They are heartbeats and replies that have overtaken the values.
+const RATE_EVIDENCE_BYTES: u64 = 4 << 10;
 /// The request timeout is divided by these. The first two are the shortest time over which a rate is measured, and
 /// the interval at which that period moves on.
 const RATE_EVIDENCE_DIVISOR: u64 = 8;
@@ -45,6 +47,8 @@ pub(crate) struct SendQueues {
     /// The last announcement of each peer, and its time.
     announced: BTreeMap<NodeId, (Vec<(NodeId, QueueWait)>, Instant)>,
     next_announcement_at: Instant,
+    /// The time at which the longest wait of this node's last announcement ends.
+    announced_until: Instant,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -85,12 +89,10 @@ impl Health {
         self.seen.send_queues.announced.insert(peer, (waits, now));
     }
 
-    /// Returns the waits in this node's long queues, if it is time to announce them.
+    /// Returns the waits in this node's long queues, if it is time to announce them. If the queues have drained sooner
+    /// than announced, returns an empty list at once, because the peers would go on refusing writes.
     pub(crate) fn take_announcement(&mut self, now: Instant) -> Option<Vec<(NodeId, QueueWait)>> {
         let interval = self.timeouts.request.divided_by(ANNOUNCEMENT_DIVISOR);
-        if now < self.seen.send_queues.next_announcement_at {
-            return None;
-        }
         // The age of a queue is known before its rate, and the peers' timers cannot wait for that.
         let waits =
             self.seen.send_queues.own.iter().filter(|(peer, _)| self.is_reachable(**peer)).map(|(peer, queue)| {
@@ -99,10 +101,15 @@ impl Health {
                 (*peer, QueueWait { small: wait.small.max(age(queue.small)), large: wait.large.max(age(queue.all)) })
             });
         let waits: Vec<_> = waits.filter(|(_, wait)| wait.large >= interval).collect();
-        if waits.is_empty() {
-            return None;
+
+        let queues = &mut self.seen.send_queues;
+        match waits.iter().map(|(_, wait)| wait.large).max() {
+            Some(longest) if now >= queues.next_announcement_at => {
+                (queues.next_announcement_at, queues.announced_until) = (now + interval, now + longest);
+            }
+            None if now + interval < queues.announced_until => queues.announced_until = now,
+            Some(_) | None => return None,
         }
-        self.seen.send_queues.next_announcement_at = now + interval;
         Some(waits)
     }
 
@@ -248,7 +255,7 @@ impl Queue {
         let (start, sent) = self.periods[0];
         let (elapsed, needed) =
             (self.reported_at.since(start).as_micros(), timeouts.request.divided_by(RATE_EVIDENCE_DIVISOR));
-        let rate = sent.saturating_mul(1_000_000).checked_div(elapsed).filter(|rate| *rate > 0)?;
+        let rate = sent.saturating_mul(1_000_000).checked_div(elapsed).filter(|_| sent >= RATE_EVIDENCE_BYTES)?;
         Some(rate.saturating_mul(needed.as_micros()) / elapsed)
     }
 
