@@ -120,11 +120,14 @@ fn successor_is_not_probed_while_commits_arrive_across_slow_links() {
 fn large_update_in_transit_is_not_resent() {
     let mut cluster = running("abc", 3, short_timeouts());
     let chain = serving(&cluster, 1);
-    cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Append { .. })));
+    // Inquiries follow the update on its connection.
+    cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Append { .. }) | Body::Link(_)));
+    cluster.delivered.clear();
     let call = cluster.submit(chain[0], put(KEY, &"v".repeat(1 << 20)));
     cluster.run_for(Duration::from_millis(1_500));
-    assert_eq!(cluster.hold(|_, _| false).len(), 1);
+    cluster.hold(|_, _| false);
     cluster.deliver();
+    assert_eq!(delivered(&cluster, ChainKind::Append), 2);
     assert_eq!((&cluster.responses[&call].outcome, serving(&cluster, 1)), (&Outcome::Stored, chain));
 }
 
@@ -157,6 +160,43 @@ fn lost_update_is_resent_across_regions() {
     cluster.drop_in_flight();
     cluster.run_for(SECOND);
     assert_eq!((&cluster.responses[&call].outcome, serving(&cluster, 1)), (&Outcome::Stored, chain));
+}
+
+#[test]
+fn lost_update_is_resent_although_later_ones_keep_piling_up() {
+    let mut cluster = running("abc", 3, server_defaults(true));
+    let (head, value) = (serving(&cluster, 1)[0], "v".repeat(50_000));
+    let call = cluster.submit(head, put(KEY, &value));
+    cluster.drop_in_flight();
+    for _ in 0..20 {
+        cluster.submit(head, put(KEY, &value));
+        cluster.run_for(Duration::from_millis(50));
+    }
+    assert_eq!(cluster.responses.get(&call).map(|response| &response.outcome), Some(&Outcome::Stored));
+}
+
+#[test]
+fn update_that_a_lagging_successor_has_dropped_is_resent_as_soon_as_it_has_the_epoch() {
+    let mut cluster = running("aaaaa", 3, short_timeouts());
+    let [head, next, tail] = serving(&cluster, 1)[..] else { panic!() };
+    cluster.hosts.get_mut(&next).unwrap().is_storage_stalled = true;
+    cluster.crash(tail);
+    cluster.run_until(|cluster| serving(cluster, head) == [head, next]);
+    let dropped = cluster.submit(head, put(KEY, "dropped"));
+    cluster.deliver();
+
+    // A later update leaves before the successor's report arrives.
+    cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Ready { .. })));
+    cluster.hosts.get_mut(&next).unwrap().is_storage_stalled = false;
+    cluster.release_storage(next);
+    cluster.deliver();
+    cluster.submit(head, put(KEY, "later"));
+    cluster.deliver();
+    assert!(!cluster.responses.contains_key(&dropped));
+
+    cluster.hold(|_, _| false);
+    cluster.deliver();
+    assert_eq!(cluster.responses.get(&dropped).map(|response| &response.outcome), Some(&Outcome::Stored));
 }
 
 #[test]

@@ -104,6 +104,7 @@ impl<'de> Reader<'de> {
                 Field::Saved
             }
             ("SavedReplica", "deletions")
+            | ("Flow", "has_dropped_updates")
             | ("PendingRequest" | "ChainRequest", "sent_at")
             | ("PendingRequest", "was_resent")
             | ("Write", "purpose" | "is_version_final" | "sent") => Field::Missing,

@@ -66,7 +66,7 @@ impl Chain {
         match (self.links.get_mut(&partition), replica.filter(|_| is_member)) {
             (Some(link), Some(replica)) if link.generation == replica.generation => {
                 link.clear_buffered();
-                link.flow.early.last = None;
+                (link.flow.early.last, link.flow.has_dropped_updates) = (None, false);
                 (link.chain, link.members, link.successor_seen_at) = (chain, members, now);
                 (link.sent_up_to, link.successor_received, link.successor_stored, link.flow.successor_lag) =
                     (0, 0, 0, None);

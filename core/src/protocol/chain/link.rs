@@ -165,6 +165,8 @@ pub(super) struct Flow {
     /// Whether the last write was too fast to overlap it with those of the other members.
     pub(super) is_disk_fast: bool,
     pub(super) early: EarlyUpdates,
+    /// Whether the successor has dropped updates because it lacked the epoch, and has not reported its progress since.
+    pub(super) has_dropped_updates: bool,
 }
 
 impl Link {

@@ -26,17 +26,22 @@ impl Chain {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
         let link = self.links.get_mut(&partition).expect("the link exists");
         let (chain, committed, timeouts) = (link.chain, link.committed, SuccessorTimeouts::of(cx, link));
-        let is_due = now >= link.resend_at + (timeouts.resend - resend);
         let is_waiting = link.stored > committed;
-        let is_silent = now >= link.successor_seen_at + timeouts.probe;
         let next = link.members.successor(cx.shared.me).filter(|_| is_waiting);
+        let inquired = next.filter(|next| cx.inquires_first(*next, link.uncommitted_bytes()));
+        // An inquiry follows the updates on the connection, so it needs no allowance for those that have left the queue.
+        // That grows with every new update, and under a steady load would never end.
+        let on_wire =
+            inquired.map_or_default(|next| link.flow.transit.saturating_sub(cx.shared.health.queue_delay(next, now)));
+        let is_due = now >= link.resend_at + (timeouts.resend - on_wire - resend);
+        let is_silent = now >= link.successor_seen_at + timeouts.probe;
         let mut unconfirmed = Vec::new();
         if is_due {
             link.resend_at = now + resend;
             unconfirmed.extend(link.pending_reads.confirming.iter().flat_map(|(missing, _)| missing));
             Self::resend_confirmation(cx, link);
         }
-        if let Some(next) = next.filter(|next| cx.inquires_first(*next, link.uncommitted_bytes())) {
+        if let Some(next) = inquired {
             if is_due || is_silent {
                 Self::inquire_about_updates(cx, link, next);
             }
@@ -83,12 +88,13 @@ impl Chain {
         if link.members.successor(cx.shared.me) == Some(from) && link.stage == LinkState::Open {
             link.successor_seen_at = cx.instant();
             (link.successor_received, link.successor_stored) = (up_to, stored);
-            let is_lost = asks_first(cx, link)
+            let is_overdue = asks_first(cx, link)
                 && !cx.inquires_first(from, link.uncommitted_bytes())
                 && link
                     .updates
                     .get(&(up_to.max(link.committed) + 1))
                     .is_some_and(|missing| cx.instant() >= missing.sent_at + SuccessorTimeouts::of(cx, link).resend);
+            let is_lost = core::mem::take(&mut link.flow.has_dropped_updates) || is_overdue;
             // Other missing updates are in flight or will be resent on a timer. Resending on every report would create
             // duplicates, each of which triggers another report.
             if up_to >= link.sent_up_to || is_lost {
@@ -106,7 +112,7 @@ impl Chain {
                 link.successor_seen_at = cx.instant();
             }
             // It reports its progress when it has the epoch, which triggers the resend.
-            link.sent_up_to = link.sent_up_to.min(link.successor_received);
+            link.flow.has_dropped_updates = true;
         }
         self.hasten_requests(cx, partition, peer);
     }
