@@ -187,6 +187,15 @@ impl Assessment<'_> {
         if !self.are_steady(via, via) || !self.is_allowed(via) || !conditions.is_fast(via) && !self.is_current {
             return false;
         }
+        // A new member stores who its peers are before it accepts their replies, or hears that their disks are better.
+        let meeting_time = conditions.machines[via].sync.saturating_mul(3);
+        let may_be_unaware = conditions.is_bad(via)
+            && !conditions.machines[via].has_original_disk
+            && request.at < meeting_time.saturating_add(conditions.claims_since);
+        let may_time_out = meeting_time >= conditions.timeouts.request && !self.ignores(Exemption::SlowHardware);
+        if may_be_unaware && (self.is_prompt || may_time_out) {
+            return false;
+        }
         if request.is_read {
             return self.has_quorum_from(via, 0) && (self.takes_part(via) || self.only_wrong_clock() == Some(via));
         }
@@ -201,15 +210,6 @@ impl Assessment<'_> {
             && (!conditions.is_fast(via) || request.at < conditions.changed_at[via] + QUORUM_SETTLE_TIME);
 
         if !must_forward && !self.can_coordinate(via, 0) {
-            return false;
-        }
-        // A new member stores who its peers are before it hears that their disks are better.
-        let meeting_time = conditions.machines[via].sync.saturating_mul(3);
-        let may_be_unaware = conditions.is_bad(via)
-            && !conditions.machines[via].has_original_disk
-            && request.at < meeting_time.saturating_add(conditions.claims_since);
-        let may_time_out = meeting_time >= conditions.timeouts.request && !self.ignores(Exemption::SlowHardware);
-        if may_be_unaware && (self.is_prompt || may_time_out) {
             return false;
         }
         !(must_forward || may_forward) || self.has_settled(FORWARD_SETTLE_TIME) && self.has_delegate()
