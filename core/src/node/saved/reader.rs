@@ -107,7 +107,7 @@ impl<'de> Reader<'de> {
             | ("Flow", "has_dropped_updates")
             | ("PendingRequest" | "ChainRequest", "sent_at")
             | ("PendingRequest", "was_resent")
-            | ("Write", "purpose" | "is_version_final" | "sent") => Field::Missing,
+            | ("Write", "keeps_ttl" | "purpose" | "is_version_final" | "sent") => Field::Missing,
             _ if self.release == Release::V050 => Field::Saved,
 
             ("SavedNode", "outages") => Field::End,

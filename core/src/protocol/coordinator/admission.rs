@@ -234,6 +234,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         declined_by: Vec::new(),
         assigned: None,
         purpose,
+        keeps_ttl: lifetime == Lifetime::AsBefore,
         is_version_final: false,
         sent: None,
     });

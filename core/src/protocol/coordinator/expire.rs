@@ -65,6 +65,7 @@ impl Coordinator {
         pending.kind = RequestKind::Write(Write {
             content: Content::Value(value),
             lifetime: after.map_or(Lifetime::Forever, Lifetime::For),
+            keeps_ttl: false,
             seen,
             versions: Versions::Replica,
             timestamp_rule: TimestampRule::Existing,

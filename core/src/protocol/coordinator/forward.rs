@@ -43,7 +43,7 @@ impl Coordinator {
             Purpose::PutAt(version) => return self.begin_put_at(cx, pending, **version),
             Purpose::Removal(_) => return self.begin_removal(cx, pending),
         }
-        let &Write { versions, lifetime, has_future_context, has_queried, ref content, ref seen, .. } = write;
+        let &Write { versions, keeps_ttl, has_future_context, has_queried, ref content, ref seen, .. } = write;
         let floor = seen.newest();
         let is_blind_delete = *content == Content::Tombstone && seen.is_absent() && !has_queried;
         // All writes above a floor that is ahead of the clock would get the same timestamp.
@@ -53,7 +53,7 @@ impl Coordinator {
             || cx.shared.timestamps.is_behind_earlier_timestamps(cx.now.wall)
             || self.future_versions.get(&pending.key).is_some();
         match versions {
-            _ if lifetime == Lifetime::AsBefore => self.begin_query(cx, pending, QueryDetail::Record),
+            _ if keeps_ttl => self.begin_query(cx, pending, QueryDetail::Record),
             Versions::Quorum | Versions::Head => self.begin_query(cx, pending, QueryDetail::Summary),
             Versions::Clock if has_future_version => {
                 sometimes!(cx, "forward: a write queries first because of a future version");
@@ -340,6 +340,10 @@ impl Coordinator {
                 sometimes!(cx, "forward: the delegate declines");
                 let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes are forwarded") };
                 write.declined_by.push(from);
+                if write.keeps_ttl {
+                    // The TTL may have changed meanwhile, so the next query inherits it anew.
+                    write.lifetime = Lifetime::AsBefore;
+                }
                 // Back to the initial state: nothing was stored, so the write fails definitely if no other node can
                 // take it.
                 pending.phase = Phase::AwaitTimestamp { floor: write.seen.newest() };

@@ -242,14 +242,11 @@ impl Coordinator {
             (RequestKind::Write(write), Some(PriorAttempt::Chosen(version) | PriorAttempt::Final(version))) => {
                 write.is_version_final = matches!(attempt, Some(PriorAttempt::Final(_)));
                 let is_far_future = write.future_bound.is_some_and(|bound| version.hlc > bound);
-                let keeps_expiry = write.lifetime == Lifetime::AsBefore;
                 write.presented = Some(version);
-                if is_far_future || keeps_expiry {
-                    self.begin_query(
-                        cx,
-                        pending,
-                        if keeps_expiry { QueryDetail::Record } else { QueryDetail::Summary },
-                    );
+                if write.keeps_ttl {
+                    self.begin_query(cx, pending, QueryDetail::Record);
+                } else if is_far_future {
+                    self.begin_query(cx, pending, QueryDetail::Summary);
                 } else {
                     self.store_chosen(cx, pending, version);
                 }

@@ -94,6 +94,8 @@ pub(super) struct Write {
     pub(super) content: Content,
     /// The value's TTL. An inherited one is resolved before the version is chosen.
     pub(super) lifetime: Lifetime,
+    /// Whether that TTL is inherited.
+    pub(super) keeps_ttl: bool,
     /// The writer's causal context, and for an `lww` key any newer version that a replica has reported since. A new
     /// version is above it.
     pub(super) seen: Summary,
