@@ -18,7 +18,11 @@ impl Oracles {
     /// Records the result of a query phase.
     pub(in crate::oracle) fn on_queried(&mut self, (node, counter): (usize, u64), found: &Summary) {
         if let Some(op) = self.answers.op_of(node, counter) {
-            self.ops[op as usize].queried = Some(found.clone());
+            let state = &mut self.ops[op as usize];
+            // A delegate gets a put with its TTL already inherited, and queries only for the version.
+            if state.what == Some(OpKind::Expire) || state.via as usize == node {
+                state.queried = Some(found.clone());
+            }
         }
     }
 
