@@ -74,8 +74,14 @@ impl Assessment<'_> {
         let joins =
             self.replicas().chain().joins.filter(|node| self.replicas().old_replicas().all(|slot| slot.node != *node));
         let is_target = |node: usize| self.is_prompt && joins.map(index) == Some(node);
-        let has_left =
-            |node: usize| can_spare && !is_target(node) && nodes.iter().all(|&other| conditions.avoids(other, node));
+        // If half of the members or more are slow, none is blamed.
+        let up = || members(self.cluster).filter(|&node| conditions.is_up(node));
+        let is_minority_slow = 2 * up().filter(|&node| conditions.is_bad(node)).count() < up().count();
+        let is_blamed = |node: usize| {
+            (is_minority_slow || conditions.is_broken(node))
+                && nodes.iter().all(|&other| conditions.avoids(other, node))
+        };
+        let has_left = |node: usize| can_spare && !is_target(node) && is_blamed(node);
         let members = self.replicas().replicas().map(|slot| index(slot.node)).chain([request.via]);
         let members: Vec<usize> = members.filter(|&node| conditions.is_up(node) && !has_left(node)).collect();
         let slowest_sync = members.iter().map(|&node| conditions.machines[node].sync).max().unwrap_or(0);
