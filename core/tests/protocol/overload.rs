@@ -117,3 +117,18 @@ fn heartbeat_that_overtakes_a_value_does_not_make_its_queue_seem_slow() {
     }
     assert_eq!(cluster.put(head, "cas/k", &large_value()).outcome, Outcome::Stored);
 }
+
+#[test]
+fn coordinator_with_a_full_link_refuses_a_flood_before_the_queues_show_it() {
+    for (backlog_steps, is_refused) in [(0, false), (5, true)] {
+        let mut cluster = running();
+        let [head, next, _] = cluster.replicas("cas/k")[..] else { panic!() };
+        run_with_backlog(&mut cluster, head, &[next], 50_000, backlog_steps);
+        let calls: Vec<u64> = (0..20).map(|_| cluster.submit(head, put("cas/k", &large_value()))).collect();
+        cluster.deliver();
+
+        let outcome = |at: usize| &cluster.responses[&calls[at]].outcome;
+        assert_eq!(outcome(2), &Outcome::Stored);
+        assert_eq!(matches!(outcome(19), Outcome::Overloaded { .. }), is_refused);
+    }
+}

@@ -12,7 +12,6 @@ use super::Chain;
 use super::faulty_disk::{ask_for_newer, route};
 use super::full_disk::lacks_space;
 use super::members_min::{is_short_for, serving_and_needed};
-use super::overload::would_wait_too_long;
 use super::probes::PROBE_ROUND;
 use super::timing::{check_interval, is_remote, transit, write_timeout};
 use crate::cluster::ChainMembers;
@@ -176,7 +175,10 @@ impl Chain {
             return Err(Outcome::OVERLOADED);
         }
         let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
-        if write.is_some() && cx.shared.health.knows_backlog() && would_wait_too_long(cx, partition, bytes, timeout) {
+        if write.is_some()
+            && cx.shared.health.knows_backlog()
+            && self.would_wait_too_long(cx, partition, bytes, timeout)
+        {
             sometimes!(cx, "chain: a write is refused because the send queues are full");
             return Err(Outcome::OVERLOADED);
         }

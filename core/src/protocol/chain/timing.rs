@@ -82,9 +82,14 @@ pub(super) fn reply_timeout(cx: &Context<'_>, peer: NodeId) -> Duration {
         .max(check_interval(cx) + cx.shared.health.reply_timeout(peer, Duration::ZERO))
 }
 
-/// Returns how long to wait for the answer to a write of `bytes`, which passes every member and returns to the head.
+/// Returns a bound on the latency of a write, which passes every member and returns to the head.
+pub(super) fn write_latency(cx: &Context<'_>, members: &ChainMembers) -> Duration {
+    circuit(cx, members.all().chain(members.head()))
+}
+
+/// Returns how long to wait for the answer to a write of `bytes`.
 pub(super) fn write_timeout(cx: &Context<'_>, members: &ChainMembers, bytes: usize) -> Duration {
-    let expected = with_margin(circuit(cx, members.all().chain(members.head())));
+    let expected = with_margin(write_latency(cx, members));
     let hops = [cx.shared.me].into_iter().chain(members.all()).zip(members.all());
     let sending = hops.fold(Duration::ZERO, |sum, (from, to)| sum + transit_between(cx, from, to, bytes));
     cx.shared.config.resend_interval.max(expected) + sending

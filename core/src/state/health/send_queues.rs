@@ -134,6 +134,15 @@ impl Health {
         wait.map_or_default(|(_, wait)| QueueWait { small: remaining(wait.small), large: remaining(wait.large) })
     }
 
+    /// Returns how long this node's links would take for `bytes`, if a value of this size has to queue for the peer.
+    pub(crate) fn time_to_send(&self, (peer, value_bytes): (NodeId, usize), bytes: usize) -> Duration {
+        if self.lane(peer, value_bytes).is_none_or(|lane| lane.since.is_none()) {
+            return Duration::ZERO;
+        }
+        let rates = self.seen.send_queues.own.values().filter_map(|queue| queue.rate(self.timeouts));
+        time_at(rates.reduce(u64::saturating_add), bytes as u64)
+    }
+
     /// Returns how long the queues may have delayed this node's recent messages to a peer, and the replies.
     pub(crate) fn queue_delay(&self, peer: NodeId, now: Instant) -> Duration {
         let SendQueues { own, announced, .. } = &self.seen.send_queues;
@@ -259,9 +268,12 @@ impl Queue {
         Some(rate.saturating_mul(needed.as_micros()) / elapsed)
     }
 
+    fn rate(&self, timeouts: Timeouts) -> Option<u64> {
+        self.rate.or_else(|| self.first_rate(timeouts))
+    }
+
     fn time_for(&self, bytes: u64, timeouts: Timeouts) -> Duration {
-        let rate = self.rate.or_else(|| self.first_rate(timeouts));
-        rate.map_or_default(|rate| Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(RATE_MIN)))
+        time_at(self.rate(timeouts), bytes)
     }
 
     fn wait(&self, timeouts: Timeouts) -> QueueWait {
@@ -286,6 +298,10 @@ impl Lane {
     fn delay(&self, now: Instant) -> Duration {
         if now < self.delay.1 { self.delay.0 } else { Duration::ZERO }
     }
+}
+
+fn time_at(rate: Option<u64>, bytes: u64) -> Duration {
+    rate.map_or_default(|rate| Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(RATE_MIN)))
 }
 
 fn is_small(value_bytes: usize) -> bool {
