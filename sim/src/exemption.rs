@@ -96,7 +96,7 @@ exemptions! {
     SessionBehind "session-behind" Impossible counted,
     /// A request need not succeed if the disks and links that it needs are too slow for its timeout.
     SlowHardware "slow-hardware" Impossible counted,
-    /// A replica that was given up while it was cut off answers reads of less than a majority, until it learns of that.
+    /// A replica that was given up while it was cut off answers requests of less than a majority, until it learns of that.
     UnawareReplica "unaware-replica" Impossible counted,
     /// A run that must stay live damages only a minority of each replica set.
     DamagedMajority "damaged-majority" Impossible fixed,

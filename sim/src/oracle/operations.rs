@@ -286,7 +286,8 @@ impl Oracles {
             // A version that the coordinator's clock has come close to since may be that of a later write.
             let elapsed = Duration::from_micros(self.clocks.now(node).saturating_sub(self.ops[op as usize].invoke));
             let bound = bound.later_by(elapsed).max(self.clocks.future_bound(node));
-            let result = MonotonicReadOracle::check_not_hidden(floor, bound, version);
+            let result = MonotonicReadOracle::check_not_hidden(floor, bound, version)
+                .excused_by(Exemption::UnawareReplica, self.ops[op as usize].may_read_former_replicas);
             violations.record(key as usize, op, self.attach_writer(key as usize, floor, result));
         }
         let (key, initial_replicas) = (key as usize, &keys[key as usize].replicas[..]);
