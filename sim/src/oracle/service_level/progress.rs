@@ -332,7 +332,14 @@ fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) 
     let dead = voters.iter().filter(|&&voter| !conditions.is_up(voter) && has_successor(voter));
     // A swap first adds a voter, and must not depend on it.
     let can_swap = 2 * voters.iter().filter(|voter| nodes.contains(voter)).count() > voters.len() + 1;
-    let is_crowded = can_swap && conditions.layout.crowded(&voters, &spares, false).is_some();
+    // In an even set, that voter would fill the place of a member that is down, so it must give no domain the majority.
+    let absent: Vec<usize> = members(cluster).filter(|node| is_spare(node) && !conditions.is_up(*node)).collect();
+    let may_join = |spare: &usize| {
+        let gains = |&from: &usize| conditions.layout.gains_majority(&[&voters[..], &[from]].concat(), from, *spare);
+        !voters.len().is_multiple_of(2) || absent.is_empty() || !absent.iter().all(gains)
+    };
+    let candidates: Vec<usize> = spares.iter().copied().filter(may_join).collect();
+    let is_crowded = can_swap && conditions.layout.crowded(&voters, &candidates, false).is_some();
     dead.map(|&node| Work::DeadVoter { node }).chain(is_crowded.then_some(Work::CrowdedVoters)).collect()
 }
 
