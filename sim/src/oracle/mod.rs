@@ -243,7 +243,7 @@ impl Oracles {
             load: LoadOracle::new(timeout.waiting_bytes_max),
             recovery: RecoveryOracle::new(plan, has_documented_timing(&plan.shape)),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
-            traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
+            traffic: TrafficOracle::new(nodes, keys, &plan.shape),
             detection: DetectionOracle::new(plan),
             former_replicas: Default::default(),
             copies: NewReplicaOracle::new(timeout.election > 0),

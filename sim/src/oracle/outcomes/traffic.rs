@@ -7,7 +7,7 @@
 use crate::oracle::property::{CheckResult, Property, fail_check};
 use quorate_core::io::message::{ChainKind, ConfigLogKind, DiskKind, Kind, StreamKind};
 use quorate_core::types::keyspace::Versions;
-use quorate_traces::{Cluster, Timeouts};
+use quorate_traces::{Latency, Shape, Timeouts};
 use serde::{Deserialize, Serialize};
 
 /// The number of heartbeats per election timeout, and of renewals per lease.
@@ -56,6 +56,8 @@ pub(crate) struct TrafficOracle {
     lease: u64,
     resend: u64,
     request: u64,
+    /// Whether the network's own round trips can exceed a quarter of the request timeout, so that a link counts as slow.
+    has_slow_links: bool,
     /// The number of partitions for which a node may be retrying requests at once.
     partitions: u64,
     /// The budget of control messages after a lost disk has been rebuilt. For each partition of each of two groups,
@@ -123,7 +125,7 @@ impl MessageCounts {
 }
 
 impl TrafficOracle {
-    pub(crate) fn new(nodes: usize, keys: usize, cluster: &Cluster, timeout: &Timeouts) -> Self {
+    pub(crate) fn new(nodes: usize, keys: usize, Shape { cluster, timeouts: timeout, net, .. }: &Shape) -> Self {
         // A returning node rejoins the chain of each partition separately.
         let has_chains = cluster.keyspaces.iter().any(|space| space.mode.rules().versions == Versions::Head);
         let partitions = if has_chains { cluster.partitions.into() } else { 1 };
@@ -131,7 +133,24 @@ impl TrafficOracle {
         let lease = crate::node_settings::shortest_lease(timeout);
         let (nodes, keys, rebuild_messages) =
             (nodes as u64, keys as u64, 6 * nodes as u64 * u64::from(cluster.partitions));
-        Self { nodes, keys, probe, repair, election, lease, resend, request, partitions, rebuild_messages }
+        let latency = match net.latency {
+            Latency::Uniform { max, .. } => max,
+            Latency::Exponential { min, mean: added } | Latency::HeavyTail { min, unit: added, .. } => min + added,
+        };
+        let has_slow_links = 2 * (latency + net.rack_penalty) > request / 4;
+        Self {
+            nodes,
+            keys,
+            probe,
+            repair,
+            election,
+            lease,
+            resend,
+            request,
+            has_slow_links,
+            partitions,
+            rebuild_messages,
+        }
     }
 
     /// Returns each periodic protocol's budget for `span` microseconds: twice its expected requests and replies.
@@ -171,7 +190,7 @@ impl TrafficOracle {
         let mut allowed = self.periodic_budgets(span);
         let gossip_time = (GOSSIP_PERIODS * self.probe).saturating_sub(healed).min(span);
         allowed[0] += (MESSAGES_PER_GOSSIP_PERIOD * self.nodes * gossip_time).checked_div(self.probe).unwrap_or(0);
-        if healed > ACCUSATION_TIMEOUTS * self.election + self.request {
+        if healed > ACCUSATION_TIMEOUTS * self.election + self.request && !self.has_slow_links {
             allowed[5] = 0;
         }
         // Equal replicas exchange one request and one reply.
