@@ -11,12 +11,16 @@ use crate::oracle::property::Property::{Converges, HonestSums, QuietAtRest};
 use quorate_core::Effect;
 use quorate_core::io::message::{Body, HintMessage, RepairMessage};
 use quorate_core::io::storage_op::Step;
+use quorate_core::storage::store::{IndexStatus, check_index};
 use quorate_core::types::id::{NodeId, PartitionRef};
-use quorate_core::types::row::RowKind;
+use quorate_core::types::row::{RowKind, RowRange};
 use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The rows that a node without an index reads at least, beyond the first, when it compares a key list.
+const UNINDEXED_ROWS_MIN: usize = 16;
 
 /// The initiator, its peer and a partition that they compare.
 type Pair = (NodeId, NodeId, PartitionRef);
@@ -120,7 +124,7 @@ impl RepairOracle {
             });
             let is_sent = is_hinted || handoff.is_overflowed(check, initiator, key);
             let is_repaired = (is_requested || local.covers(remote)) && (is_sent || remote.covers(local));
-            check.require(Converges, key, is_repaired, || {
+            check.require(Converges, key, is_repaired || is_left_to_own_round(check, key), || {
                 format!("has compared its version {local} with {remote} of {initiator}, and leaves them different")
             });
             check.require(QuietAtRest, key, local != remote || !(is_requested || is_hinted), || {
@@ -132,6 +136,15 @@ impl RepairOracle {
     fn unchanged(&self, node: NodeId, key: usize, round: &Round) -> Option<&Summary> {
         self.stored.get(&(node, key)).filter(|(_, since)| *since < round.started_at).map(|(versions, _)| versions)
     }
+}
+
+/// Returns whether a node has no complete index, and the key is not among the first rows, which it compares without one.
+fn is_left_to_own_round(check: &Check<'_>, key: usize) -> bool {
+    let (tree, info) = (check.view.tree, &check.keys[key]);
+    let data = info.row().range;
+    let index = tree.rows(RowRange { kind: RowKind::Index, ..data });
+    tree.rows(data).take_while(|(name, _)| *name < info.key.bytes()).count() > UNINDEXED_ROWS_MIN
+        && check_index(info.partition.into(), index, tree.rows(data)) != IndexStatus::Complete
 }
 
 impl Round {
