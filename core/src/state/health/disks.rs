@@ -25,6 +25,11 @@ impl Health {
     pub(crate) fn on_store_completed(&mut self, token: StoreToken, outcome: &StoreOutcome, now: Instant) {
         if let Some(time) = self.seen.write_times.on_completed(token, outcome, now) {
             self.seen.penalties.on_reply(self.me, time, self.timeouts.election, now);
+            if matches!(self.own_disk(), Some(DiskHealth::Slow(time)) if time >= self.timeouts.request) {
+                // `can-stop` takes a node with a broken disk for dispensable, so that must end before the next check.
+                self.seen.faulty_disks.local = Some(DiskHealth::Slow(self.write_time(now)));
+                self.compare_disks(now);
+            }
         }
     }
 
