@@ -374,6 +374,8 @@ impl Assessment<'_> {
         let write_time = |node: usize| 2 * conditions.machines[node].sync;
         // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
         let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
+        // A change during the request costs three more: a refusal, the new configuration, and the phase again.
+        let phases = phases + 3 * u64::from(request.at < conditions.replicas_since);
         let phase = conditions.round_trip_between(coordinator, node) + write_time(node) + request.transfer_time;
         phases * phase + conditions.timeouts.resend + delay <= conditions.timeouts.request
     }
