@@ -467,7 +467,7 @@ impl Oracles {
         if let Some(service_level) = &mut self.service_level
             && self.answers.replaced_versions_of(op).next().is_some()
         {
-            service_level.on_second_version(key);
+            service_level.on_second_version(op, key);
         }
         if self.must_be_linearizable(keys, key as u32) && violations.found.is_empty() {
             self.linear.on_version_assigned(op, key as u32, self.answers.versions_of(op).next());

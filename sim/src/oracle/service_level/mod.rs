@@ -163,6 +163,7 @@ impl Oracles {
                     at,
                     transfer_time: 0,
                     meets_full_member: false,
+                    is_contended: false,
                 };
                 oracle.on_arrived(keys, (call, request), cluster);
             }
@@ -197,7 +198,10 @@ impl Oracles {
 
 impl ServiceLevelOracle {
     /// Records that a concurrent write has made another take a second version, which is sent like the first.
-    pub(super) fn on_second_version(&mut self, key: usize) {
+    pub(super) fn on_second_version(&mut self, op: u32, key: usize) {
+        for (request, _) in self.open.values_mut().filter(|(request, _)| request.op == op) {
+            request.is_contended = true;
+        }
         if self.large_keys.contains_key(&key) {
             self.costs.allow_copy();
         }

@@ -54,6 +54,8 @@ pub(super) struct Request {
     pub(super) transfer_time: u64,
     /// Whether it writes a value to a chain that must first exclude a member with a full disk.
     pub(super) meets_full_member: bool,
+    /// Whether it is an `lww` write that another one has hidden, so that it is stored twice.
+    pub(super) is_contended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -373,7 +375,8 @@ impl Assessment<'_> {
         // A batch waits for the one in flight.
         let write_time = |node: usize| 2 * conditions.machines[node].sync;
         // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
-        let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
+        let is_blind = info.versions == Versions::Clock && !request.is_read;
+        let phases = if is_blind { 1 + u64::from(request.is_contended) } else { 3 };
         // A change during the request costs three more: a refusal, the new configuration, and the phase again.
         let phases = phases + 3 * u64::from(request.at < conditions.replicas_since);
         let phase = conditions.round_trip_between(coordinator, node) + write_time(node) + request.transfer_time;
