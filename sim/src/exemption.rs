@@ -135,6 +135,12 @@ exemptions! {
     AwaitedComparison "awaited-comparison" Stated counted,
     /// Most reads ask only a quorum, and cannot repair the other replicas. In runs that check read repair, every read asks all.
     SpareReplicas "spare-replicas" Stated counted,
+    /// If the network's own round trips can exceed a quarter of the request timeout, an idle cluster may keep reporting slow links.
+    SlowNetwork "slow-network" Stated counted,
+    /// While a voter's place is vacant, a swap of voters waits if the new voter would give a domain the majority.
+    VacantVoter "vacant-voter" Stated counted,
+    /// A replica without an index compares only its first rows with a peer's key list. Its own round of anti-entropy repairs the others.
+    UnindexedRows "unindexed-rows" Stated counted,
     /// Moves and voter changes wait while a link between two running members is cut.
     MovesNeedLinks "moves-need-links" Stated fixed,
     /// With `chain_members_min = 1`, a write may be on one disk alone, so such chains meet no damage.

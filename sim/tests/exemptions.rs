@@ -36,6 +36,24 @@ fn each_weakness_has_a_trace_that_passes_only_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn exemption_fails_its_trace_when_it_is_turned_off() {
+    let traces = load_all(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus"))).unwrap();
+    for (exemption, name) in [
+        (Exemption::SlowHardware, "contended-write-on-a-slow-disk"),
+        (Exemption::SlowNetwork, "jitter-makes-a-link-slow"),
+        (Exemption::VacantVoter, "vacancy-delays-a-swap-of-voters"),
+        (Exemption::UnindexedRows, "unindexed-node-compares-only-its-first-rows"),
+    ] {
+        let mut plan = traces.iter().find(|it| it.trace.name == name).unwrap().trace.plan.clone();
+        assert!(run(&plan).audit.exemption_counts().any(|count| count == (exemption, 1)), "{name}");
+
+        plan.strict.push(exemption.name().to_owned());
+        assert_eq!(run(&plan).verdict, VerdictWord::Violation, "{name}");
+    }
+}
+
+#[test]
 fn plan_cannot_turn_off_an_unknown_or_built_in_exemption() {
     for (name, message) in [("nonsense", "unknown exemption"), ("request-path", "cannot be turned off")] {
         let mut plan = generate(0, &GenerateOptions::default());

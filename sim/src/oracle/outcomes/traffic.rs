@@ -4,7 +4,8 @@
 //! The budgets are derived from the configured intervals. Each periodic protocol has its own budget; with a shared one,
 //! a frequent protocol could hide another that sends ten times too much.
 
-use crate::oracle::property::{CheckResult, Property, fail_check};
+use crate::exemption::Exemption;
+use crate::oracle::property::{CheckResult, Excusable, Property, fail_check};
 use quorate_core::io::message::{ChainKind, ConfigLogKind, DiskKind, Kind, StreamKind};
 use quorate_core::types::keyspace::Versions;
 use quorate_traces::{Latency, Shape, Timeouts};
@@ -184,13 +185,31 @@ impl TrafficOracle {
         was_rebuilt: bool,
         comparisons: u64,
     ) -> CheckResult {
+        let check = |may_report| self.check_budgets(span, healed, sent, was_rebuilt, comparisons, may_report);
+        // One that is excused must not hide another.
+        check(true)?;
+
+        let may_be_accused = healed <= ACCUSATION_TIMEOUTS * self.election + self.request;
+        check(may_be_accused).excused_by(Exemption::SlowNetwork, self.has_slow_links)
+    }
+
+    /// Compares an idle period's traffic with the budgets, which include health reports only if nodes `may_report`.
+    fn check_budgets(
+        &self,
+        span: u64,
+        healed: u64,
+        sent: MessageCounts,
+        was_rebuilt: bool,
+        comparisons: u64,
+        may_report: bool,
+    ) -> CheckResult {
         // A node that started late is still being introduced to its peers, and an election may happen just then.
         let elected = if self.election > 0 { MESSAGES_PER_NEW_LEADER * self.nodes } else { 0 };
         let slack = self.nodes * (self.nodes + 2) + elected + MESSAGES_PER_LATE_REPLY * sent.late;
         let mut allowed = self.periodic_budgets(span);
         let gossip_time = (GOSSIP_PERIODS * self.probe).saturating_sub(healed).min(span);
         allowed[0] += (MESSAGES_PER_GOSSIP_PERIOD * self.nodes * gossip_time).checked_div(self.probe).unwrap_or(0);
-        if healed > ACCUSATION_TIMEOUTS * self.election + self.request && !self.has_slow_links {
+        if !may_report {
             allowed[5] = 0;
         }
         // Equal replicas exchange one request and one reply.

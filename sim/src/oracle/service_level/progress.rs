@@ -39,7 +39,7 @@ pub(super) enum Work {
     LeavingReplica { node: usize, partition: PartitionRef },
     DeadChainMember { node: usize, partition: PartitionRef },
     DeadVoter { node: usize },
-    CrowdedVoters,
+    CrowdedVoters { awaits_absent_member: bool },
     CrowdedReplica { node: usize, partition: PartitionRef },
     ScatteredChain { partition: PartitionRef },
 }
@@ -88,16 +88,21 @@ impl Progress {
             let allowance = if is_slow { SLOW_STEPS * conditions.slow_step() } else { 0 };
             let bound = self.bound(conditions, work) + allowance;
             let late_by = waited.checked_sub(bound + 1)?;
-            let is_excused = match is_slow {
-                true => self.last_write_to_moving_chain(cluster, work).is_some_and(|written| at <= written + bound),
-                false => late_by < self.comparison_delay(conditions, work),
+            let (exemption, is_excused) = match work {
+                _ if is_slow => {
+                    let written_at = self.last_write_to_moving_chain(cluster, work);
+                    (Exemption::SlowJoiner, written_at.is_some_and(|written| at <= written + bound))
+                }
+                Work::CrowdedVoters { awaits_absent_member } => (Exemption::VacantVoter, awaits_absent_member),
+                _ => (Exemption::AwaitedComparison, late_by < self.comparison_delay(conditions, work)),
             };
-            Some((is_excused, work, is_slow, waited))
+            let property = if is_slow { Property::SlowMemberUsed } else { work.property() };
+            Some(((is_excused, work, is_slow), property, waited, exemption))
         });
         // One that is excused must not hide another.
-        overdue.min().map_or(Ok(()), |(is_excused, work, is_slow, waited)| match is_slow {
-            true => report(Property::SlowMemberUsed, work, waited).excused_by(Exemption::SlowJoiner, is_excused),
-            false => report(work.property(), work, waited).excused_by(Exemption::AwaitedComparison, is_excused),
+        let first = overdue.min_by_key(|(order, ..)| *order);
+        first.map_or(Ok(()), |((is_excused, work, _), property, waited, exemption)| {
+            report(property, work, waited).excused_by(exemption, is_excused)
         })
     }
 
@@ -182,7 +187,7 @@ impl Progress {
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
             Work::LeavingReplica { .. } | Work::CrowdedReplica { .. } => rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
-            Work::CrowdedVoters | Work::ScatteredChain { .. } | Work::DeadChainMember { .. } => LOG_SETTLE_TIME,
+            Work::CrowdedVoters { .. } | Work::ScatteredChain { .. } | Work::DeadChainMember { .. } => LOG_SETTLE_TIME,
         }
     }
 
@@ -339,8 +344,9 @@ fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) 
         !voters.len().is_multiple_of(2) || absent.is_empty() || !absent.iter().all(gains)
     };
     let candidates: Vec<usize> = spares.iter().copied().filter(may_join).collect();
-    let is_crowded = can_swap && conditions.layout.crowded(&voters, &candidates, false).is_some();
-    dead.map(|&node| Work::DeadVoter { node }).chain(is_crowded.then_some(Work::CrowdedVoters)).collect()
+    let improves = |spares: &[usize]| can_swap && conditions.layout.crowded(&voters, spares, false).is_some();
+    let swap = improves(&spares).then(|| Work::CrowdedVoters { awaits_absent_member: !improves(&candidates) });
+    dead.map(|&node| Work::DeadVoter { node }).chain(swap).collect()
 }
 
 impl Work {
@@ -350,7 +356,7 @@ impl Work {
             Self::Rebuild { .. } | Self::DeadReplica { .. } | Self::LeavingReplica { .. } => Property::RebuildDeadline,
             Self::DeadChainMember { .. } => Property::SlowMemberUsed,
             Self::ScatteredChain { .. } => Property::ChainPlacement,
-            Self::DeadVoter { .. } | Self::CrowdedVoters => Property::VoterPlacement,
+            Self::DeadVoter { .. } | Self::CrowdedVoters { .. } => Property::VoterPlacement,
             Self::CrowdedReplica { .. } => Property::ReplicaSpread,
         }
     }
@@ -374,7 +380,7 @@ fn report(property: Property, work: Work, waited: u64) -> CheckResult {
             format!("the chain of {} still has the dead {}", name(partition), node_id_at(node))
         }
         Work::DeadVoter { node } => format!("the dead {} is still a voter", node_id_at(node)),
-        Work::CrowdedVoters => "the voters still do not have the best spread".to_owned(),
+        Work::CrowdedVoters { .. } => "the voters still do not have the best spread".to_owned(),
         Work::CrowdedReplica { node, partition } => {
             format!("{} has not moved off {} to a less crowded domain", name(partition), node_id_at(node))
         }

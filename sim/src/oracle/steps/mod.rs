@@ -91,6 +91,7 @@ use super::observation::{NodeEvent, NodeView};
 use super::outcomes::durable::DurabilityOracle;
 use super::property::{PendingViolation, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
+use crate::exemption::Exemption;
 use crate::keys::Keys;
 use quorate_core::cluster::{Change, ClusterState, Entry, Replicas};
 use quorate_core::io::effect::Notice;
@@ -411,12 +412,25 @@ impl<'a> Check<'a> {
         holds: bool,
         problem: impl FnOnce() -> String,
     ) {
+        self.require_unless(None, property, key, holds, problem);
+    }
+
+    /// Like [`Self::require`], for a failure that an `exemption` may cover.
+    fn require_unless(
+        &self,
+        exemption: Option<Exemption>,
+        property: Property,
+        key: impl Into<Option<usize>>,
+        holds: bool,
+        problem: impl FnOnce() -> String,
+    ) {
         let mut violations = self.violations.borrow_mut();
         violations.checked.insert(property);
         if !holds {
             let result = fail_check(property, format!("{} {}", self.id, problem()));
             let relies_on_disks = !property.is_about_one_process() || self.view.is_disk_damaged;
-            violations.record(key, None, result.map_err(|found| PendingViolation { relies_on_disks, ..found }));
+            let result = result.map_err(|found| PendingViolation { relies_on_disks, exemption, ..found });
+            violations.record(key, None, result);
         }
     }
 

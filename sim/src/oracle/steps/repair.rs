@@ -6,6 +6,7 @@
 use super::handoff::{Delivery, HandoffOracle};
 use super::topics::{REPAIR, Topics};
 use super::{Check, Subscriber};
+use crate::exemption::Exemption;
 use crate::oracle::observation::RecordChange;
 use crate::oracle::property::Property::{Converges, HonestSums, QuietAtRest};
 use quorate_core::Effect;
@@ -124,7 +125,8 @@ impl RepairOracle {
             });
             let is_sent = is_hinted || handoff.is_overflowed(check, initiator, key);
             let is_repaired = (is_requested || local.covers(remote)) && (is_sent || remote.covers(local));
-            check.require(Converges, key, is_repaired || is_left_to_own_round(check, key), || {
+            let excuse = (!is_repaired && is_left_to_own_round(check, key)).then_some(Exemption::UnindexedRows);
+            check.require_unless(excuse, Converges, key, is_repaired, || {
                 format!("has compared its version {local} with {remote} of {initiator}, and leaves them different")
             });
             check.require(QuietAtRest, key, local != remote || !(is_requested || is_hinted), || {
