@@ -41,7 +41,7 @@ pub(super) fn short_timeouts() -> Config {
     server_defaults(false)
 }
 
-fn set_round_trip(cluster: &mut TestCluster, millis: u64) {
+pub(super) fn set_round_trip(cluster: &mut TestCluster, millis: u64) {
     cluster.remote_latency = Duration::from_millis(millis / 2);
     cluster.run_for(Duration::from_secs(4));
 }

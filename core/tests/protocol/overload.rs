@@ -1,9 +1,11 @@
 //! Overload tests: a value is not sent behind its own first copy, and a long send queue refuses new writes.
 
+use super::chain_regions;
 use super::harness::{TestCluster, put};
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::input::{Backlog, Input, SendQueue};
 use quorate_core::io::message::{Body, ChainMessage, ReplicaRequest};
+use quorate_core::types::config::server_defaults;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Duration;
 use std::assert_matches;
@@ -131,4 +133,24 @@ fn coordinator_with_a_full_link_refuses_a_flood_before_the_queues_show_it() {
         assert_eq!(outcome(2), &Outcome::Stored);
         assert_eq!(matches!(outcome(19), Outcome::Overloaded { .. }), is_refused);
     }
+}
+
+#[test]
+fn writes_that_are_crossing_a_long_distance_do_not_count_as_a_flood() {
+    let accepted = |round_trip_millis| {
+        let mut cluster = chain_regions::running("abc", 3, server_defaults(true));
+        chain_regions::set_round_trip(&mut cluster, round_trip_millis);
+        let [head, next, _] = chain_regions::serving(&cluster, 1)[..] else { panic!() };
+        run_with_backlog(&mut cluster, head, &[next], 50_000, 5);
+
+        let write = || put(chain_regions::KEY, &large_value());
+        let calls: Vec<u64> = (0..40).map(|_| cluster.submit(head, write())).collect();
+        cluster.run_for(Duration::from_secs(2));
+        let outcomes = || calls.iter().map(|call| &cluster.responses[call].outcome);
+        assert!(outcomes().all(|outcome| matches!(outcome, Outcome::Stored | Outcome::Overloaded { .. })));
+        outcomes().filter(|outcome| **outcome == Outcome::Stored).count()
+    };
+
+    // The head expects a write to take 400 ms, and has seen its link send five values in 200 ms.
+    assert_eq!(accepted(200), accepted(0) + 10);
 }
