@@ -182,7 +182,7 @@ impl Oracles {
                 found.record(None, None, oracle.on_configured(at, cluster));
                 if oracle.conditions.has_only_slow_disks() {
                     found.checked.insert(Property::SlowChainKeepsTwo);
-                    found.record(None, None, slow_members::check_chain_lengths(cluster));
+                    found.record(None, None, slow_members::check_chain_lengths(&oracle.conditions, cluster));
                 }
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),

@@ -42,12 +42,13 @@ impl Progress {
     }
 }
 
-/// Checks that every chain with several replicas has at least two members.
-pub(super) fn check_chain_lengths(cluster: &ClusterState) -> CheckResult {
+/// Checks that every chain with several replicas has at least two members, unless a wrong clock has made one leave.
+pub(super) fn check_chain_lengths(conditions: &Conditions, cluster: &ClusterState) -> CheckResult {
     for partition in cluster.each_partition().filter(|partition| cluster.is_chain(partition.group)) {
         let replicas = cluster.replicas(partition.group, partition.id);
         if let [only] = replicas.chain().serving[..]
             && replicas.old_replicas().count() > 1
+            && replicas.old_replicas().all(|it| it.counted || !conditions.had_wrong_clock.contains(&index(it.node)))
         {
             let message = format!(
                 "the chain of {} {} has only {only}, although no member has failed",
