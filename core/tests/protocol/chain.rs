@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::{Change, ClusterState, Stage};
 use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::io::input::{Command, Input, KeyRequest};
 use quorate_core::io::message::Body;
 use quorate_core::types::chain_update::{Attempt, Condition, Edit};
 use quorate_core::types::config::{Config, Member};
@@ -322,6 +322,29 @@ fn slow_member_is_removed_temporarily() {
         cluster.run_for(Duration::from_secs(40));
         assert_eq!(serving(&cluster, head).last(), Some(&slow), "the member rejoins as the tail");
     }
+}
+
+#[test]
+fn replica_stays_out_while_the_head_finds_their_link_slow() {
+    let mut cluster = TestCluster::with_leader(3);
+    let [head, middle, tail] = serving(&cluster, 1)[..] else { panic!() };
+    let write_through_tail = |cluster: &mut TestCluster| {
+        let (within, wall) = (Duration::from_millis(400), cluster.wall_clock(tail));
+        (0..3).for_each(|_| cluster.handle(head, Input::PeerWallClock { peer: NodeId(tail), within, wall }));
+        // The head's answer shows the tail that their link works.
+        cluster.submit(tail, put(KEY, "v"));
+        cluster.run_for(Duration::from_millis(100));
+    };
+    let epoch = |cluster: &TestCluster| cluster.hosts[&middle].node.cluster().unwrap().epoch();
+
+    (0..50).for_each(|_| write_through_tail(&mut cluster));
+    assert_eq!(serving(&cluster, middle), [head, middle]);
+    let before = epoch(&cluster);
+    (0..50).for_each(|_| write_through_tail(&mut cluster));
+    assert_eq!(epoch(&cluster), before, "no join is begun and aborted");
+
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(serving(&cluster, middle), [head, middle, tail]);
 }
 
 /// A head that was paused must not conclude that the other members are slow. It would remove them for half a minute and

@@ -9,7 +9,7 @@
 
 use super::Chain;
 use super::full_disk::is_full;
-use super::half_failed::{has_wrong_head_clock, must_leave, must_not_blame};
+use super::half_failed::{has_wrong_head_clock, is_kept_out_by_link, must_leave, must_not_blame};
 use super::link::{Link, LinkState};
 use super::members_min::{can_spare_slow_member, is_short};
 use super::timing::{SuccessorTimeouts, half};
@@ -147,7 +147,9 @@ impl Chain {
         let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
         let is_out = |node: NodeId| replicas.replica_on(node).is_some_and(|replica| !replica.counted);
         let is_welcome = |node: NodeId| {
-            !must_leave(cx, partition, node) && (!self.is_backing_off(cx, node) || is_short(cx, partition))
+            !must_leave(cx, partition, node)
+                && !is_kept_out_by_link(cx, partition, node)
+                && (!self.is_backing_off(cx, node) || is_short(cx, partition))
         };
         let (node, _) = *rejoin_request.filter(|(node, _)| is_out(*node) && is_welcome(*node))?;
         if replicas.stage() != Move::Settled {

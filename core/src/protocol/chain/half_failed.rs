@@ -43,7 +43,7 @@ pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: Node
     if !slot.counted {
         // The members forgive stalls at different times, so one alone does not abort a join for them.
         let may_object = replicas.stage() == Stage::Settled || health.accusation(member) == Some(Slowness::Link);
-        return (is_slow || may_object && has_bad_link(cx, member)) && !needs_slow_member(cx, partition);
+        return (is_slow || may_object && has_bad_link(cx, me, member)) && !needs_slow_member(cx, partition);
     }
     // A failed member goes first, and the chain may then need the slow one.
     is_slow
@@ -51,21 +51,21 @@ pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: Node
         && !replicas.old_replicas().any(|it| it.counted && !health.can_serve(it.node))
 }
 
-/// Returns whether a peer's probes get no answer, so that it does not ask to rejoin a chain that would exclude it again.
-pub(super) fn is_kept_out_by_link(cx: &Context<'_>, partition: PartitionRef, peer: NodeId) -> bool {
-    let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
-    has_bad_link(cx, peer)
-        && replicas.stage() == Stage::Settled
-        && replicas.needs_rebuild(peer)
-        && must_leave(cx, partition, peer)
+/// Returns whether a serving member would abort the join of a replica, or exclude it again, for the link between the two.
+pub(super) fn is_kept_out_by_link(cx: &Context<'_>, partition: PartitionRef, replica: NodeId) -> bool {
+    let serving = cx.shared.cluster.replicas(partition.group, partition.id).chain().serving;
+    // Only the two ends of a link know how slow it is.
+    let is_useless = |member: NodeId| replica == cx.shared.me && cx.shared.health.is_link_useless(member);
+    let mut objecting = serving.into_iter().filter(|member| has_bad_link(cx, *member, replica));
+    objecting.any(|member| !needs_slow_member(cx, partition) || is_useless(member))
 }
 
-/// Returns whether this node finds a peer slow for a cause that other members may not see.
-fn has_bad_link(cx: &Context<'_>, peer: NodeId) -> bool {
-    match cx.shared.health.accusation(peer) {
+/// Returns whether `accuser` finds a peer slow for a cause that other members may not see.
+fn has_bad_link(cx: &Context<'_>, accuser: NodeId, peer: NodeId) -> bool {
+    match cx.shared.health.accusation_by(accuser, peer) {
         Some(Slowness::Link) => true,
         // A node that stalls itself sees its peers stall.
-        Some(Slowness::Stalls(_)) => cx.shared.health.slowness(cx.shared.me).is_none(),
+        Some(Slowness::Stalls(_)) => cx.shared.health.slowness(accuser).is_none(),
         Some(Slowness::Disk) | None => false,
     }
 }

@@ -329,9 +329,6 @@ impl Chain {
             ChainMessage::Append { update, .. } => self.on_append(cx, partition_ref, from, *update),
             ChainMessage::Committed { up_to, .. } => self.on_committed(cx, partition_ref, from, up_to),
             ChainMessage::Ready { up_to, stored, .. } => self.on_ready(cx, partition_ref, from, (up_to, stored)),
-            // The last member decides on a readmission, and cannot see a slow link between two others.
-            ChainMessage::Confirm { round: PROBE_ROUND, .. }
-                if half_failed::is_kept_out_by_link(cx, partition_ref, from) => {}
             ChainMessage::Confirm { of: chain, round } => {
                 self.on_head_suspected(cx, partition_ref, from);
                 cx.send(from, Body::Chain(ChainMessage::Confirmed { of: chain, round }));

@@ -1,10 +1,12 @@
 //! Rejoin requests: an excluded replica asks the last serving member to readmit it.
 //!
 //! It asks only while every serving member answers its probes. Otherwise one end of a cut link would be readmitted and
-//! excluded again without end, and stall the chain each time. Nor does it ask while it is slow, unless the chain needs it.
-//! Each exclusion raises its penalty, so one that keeps failing soon counts as slow.
+//! excluded again without end, and stall the chain each time. Nor does it ask while it is slow, or while a serving member
+//! reports a bad link to it, unless the chain needs it. Each exclusion raises its penalty, so one that keeps failing soon
+//! counts as slow.
 
 use super::full_disk::{is_full, lacks_space};
+use super::half_failed::is_kept_out_by_link;
 use super::members_min::needs_slow_member;
 use super::{Chain, chain_id};
 use crate::cluster::{ChainMembers, Stage as Move};
@@ -65,6 +67,7 @@ impl Chain {
             let (serving, is_settled) = (replicas.chain().serving, replicas.stage() == Move::Settled);
             if let Some(&last) = serving.last().filter(|_| is_settled)
                 && self.reaches_all(cx, partition, &serving)
+                && !is_kept_out_by_link(cx, partition, cx.shared.me)
             {
                 let chain = chain_id(&cx.shared.cluster, partition);
                 cx.send(last, Body::Chain(ChainMessage::Knock { of: chain }));

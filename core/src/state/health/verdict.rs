@@ -83,6 +83,14 @@ impl Health {
         self.seen.verdict.own.get(&member).copied()
     }
 
+    /// Returns the accusation of a member by any node, as far as this one knows.
+    pub(crate) fn accusation_by(&self, accuser: NodeId, member: NodeId) -> Option<Slowness> {
+        if accuser == self.me {
+            return self.accusation(member);
+        }
+        self.seen.verdict.reports.get(&accuser)?.0.get(&member).copied()
+    }
+
     pub(crate) fn accusations(&self) -> Vec<Accusation> {
         self.seen.verdict.own.iter().map(|(member, slowness)| (*member, *slowness)).collect()
     }
