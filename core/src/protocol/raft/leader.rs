@@ -259,7 +259,7 @@ impl Raft {
         if unapplied.into_iter().any(is_duplicate) {
             return sometimes!(cx, "leader: a duplicate proposal is ignored");
         }
-        if !self.can_exclude(cx, &change) || matches!(change, Change::Voters(_)) && self.must_keep_voters(cx) {
+        if !self.can_exclude(cx, known, &change) || matches!(change, Change::Voters(_)) && self.must_keep_voters(cx) {
             return;
         }
         let entry = Entry { term: self.term(), known, change };

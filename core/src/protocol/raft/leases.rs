@@ -111,14 +111,20 @@ impl Raft {
 
     /// Returns whether the leases of all members that a change would exclude from a chain have expired. If not, none
     /// of them gets a lease until the change has been proposed again.
-    pub(super) fn can_exclude(&mut self, cx: &mut Context<'_>, change: &Change) -> bool {
-        let lease = cx.shared.config.lease;
+    pub(super) fn can_exclude(&mut self, cx: &mut Context<'_>, known: Epoch, change: &Change) -> bool {
+        let (lease, applied) = (cx.shared.config.lease, cx.shared.cluster.epoch());
         let excluded = cx.shared.cluster.excluded_by(change);
-        if lease == Duration::ZERO || excluded.is_empty() {
+        // An entry that is not applied yet may create a chain, or make a member serve one.
+        let is_all_applied = applied == self.log.last().epoch;
+        let may_exclude_others = match change {
+            // A step is stale if its partition has changed after `known`.
+            Change::Partitions(_) => known > applied,
+            _ => !is_all_applied && matches!(change, Change::Admit { .. } | Change::Leave { is_lost: true, .. }),
+        };
+        if lease == Duration::ZERO || excluded.is_empty() && !may_exclude_others {
             return true;
         }
-        // The excluded members can be determined only after all earlier entries have been applied.
-        let is_all_applied = cx.shared.cluster.epoch() == self.log.last().epoch;
+
         let (now, max_duration) = (cx.instant(), lease + lease.clock_drift());
         let Role::Leader(leader) = &mut self.role else { return false };
         let LeaseGrants { leader_since, expiry: until, blocked_until, .. } = &mut leader.granted;
