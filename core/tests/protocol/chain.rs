@@ -343,7 +343,8 @@ fn replica_stays_out_while_the_head_finds_their_link_slow() {
     (0..50).for_each(|_| write_through_tail(&mut cluster));
     assert_eq!(epoch(&cluster), before, "no join is begun and aborted");
 
-    cluster.run_for(Duration::from_secs(5));
+    // The late replies have raised its penalty too.
+    cluster.run_for(Duration::from_secs(35));
     assert_eq!(serving(&cluster, middle), [head, middle, tail]);
 }
 
