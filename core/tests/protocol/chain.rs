@@ -335,9 +335,17 @@ fn replica_stays_out_while_the_head_finds_their_link_slow() {
         cluster.submit(tail, put(KEY, "v"));
         cluster.run_for(Duration::from_millis(100));
     };
-    let epoch = |cluster: &TestCluster| cluster.hosts[&middle].node.cluster().unwrap().epoch();
+    let epoch = |cluster: &TestCluster| {
+        let state = cluster.hosts[&middle].node.cluster().unwrap();
+        let place = state.locate(&key(KEY)).unwrap();
+        state.replicas(place.group, place.partition).epoch
+    };
 
-    (0..50).for_each(|_| write_through_tail(&mut cluster));
+    for _ in 0..50 {
+        if serving(&cluster, middle).contains(&tail) {
+            write_through_tail(&mut cluster);
+        }
+    }
     assert_eq!(serving(&cluster, middle), [head, middle]);
     let before = epoch(&cluster);
     (0..50).for_each(|_| write_through_tail(&mut cluster));

@@ -54,6 +54,7 @@ impl Chain {
             .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
             .filter(|partition| !is_slow || needs_slow_member(cx, **partition))
+            .filter(|partition| !is_kept_out_by_link(cx, **partition, cx.shared.me))
             .copied();
         let batch: Vec<PartitionRef> = cx.shared.config.limits.take(Limit::RejoinRequests, batch);
 
@@ -67,7 +68,6 @@ impl Chain {
             let (serving, is_settled) = (replicas.chain().serving, replicas.stage() == Move::Settled);
             if let Some(&last) = serving.last().filter(|_| is_settled)
                 && self.reaches_all(cx, partition, &serving)
-                && !is_kept_out_by_link(cx, partition, cx.shared.me)
             {
                 let chain = chain_id(&cx.shared.cluster, partition);
                 cx.send(last, Body::Chain(ChainMessage::Knock { of: chain }));
