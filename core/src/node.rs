@@ -177,6 +177,7 @@ impl Node {
             merkle: MerkleHashes::new(fingerprint, is_new),
             clearing: None,
             damaged_partitions: BTreeMap::new(),
+            losses: Default::default(),
             next_expiry: NextExpiry::default(),
             to_self: VecDeque::new(),
             local_partitions: LocalPartitions::default(),
@@ -248,6 +249,7 @@ impl Node {
             gc: Gc::recover(&shared),
             streams: Streams::recover(&shared),
             value_repair: ValueRepair::default(),
+            range_repair: Default::default(),
         };
         protocols.update_timers(&mut shared);
         Self { now: Instant::ZERO, role: Role::Initialized(Box::new(InitializedNode { shared, protocols })) }
@@ -587,6 +589,12 @@ impl Node {
         node.into_iter().flat_map(|node| node.shared.damaged_partitions.keys().copied())
     }
 
+    /// Returns the rows that this node has lost, and that no other in-sync replica can read either.
+    pub fn lost_keys(&self) -> impl Iterator<Item = &crate::types::span::Span> {
+        let node = if let Role::Initialized(node) = &self.role { Some(node) } else { None };
+        node.into_iter().flat_map(|node| node.shared.losses.spans_without_copy())
+    }
+
     /// Returns the changes that a scan of this node's stored rows of a partition would miss: chain updates that are
     /// still in the chain's log. Each key maps to whether it exists. Call it before the scan, since updates move to the
     /// rows at any time.
@@ -597,11 +605,7 @@ impl Node {
         let (shared, partition_ref) = (&node.shared, PartitionRef::new(group, partition));
         let is_in_sync = self.standing() == IdentityStatus::Member
             && shared.cluster.has_partition(group, partition)
-            && shared
-                .cluster
-                .replicas(group, partition)
-                .old_replicas()
-                .any(|replica| replica.node == shared.me && replica.counted)
+            && shared.is_in_sync(partition_ref)
             && !shared.damaged_partitions.contains_key(&partition_ref);
         match is_in_sync {
             true if shared.cluster.is_chain(group) => node.protocols.chain.unapplied_keys(partition_ref),

@@ -27,6 +27,7 @@ use crate::protocol::identity::{Identity, IdentityStatus};
 use crate::protocol::join_contacts::JoinContacts;
 use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
+use crate::protocol::range_repair::RangeRepair;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
 use crate::protocol::scan::{ScanCoordinator, ScanReplica};
@@ -68,6 +69,7 @@ pub(crate) struct Protocols {
     pub(crate) gc: Gc,
     pub(crate) streams: Streams,
     pub(crate) value_repair: ValueRepair,
+    pub(crate) range_repair: RangeRepair,
 }
 
 /// Connects the TTL sweeper to chain replication. A node that is not serving may have a stale disk, and orders nothing.
@@ -130,6 +132,10 @@ impl Protocols {
             Input::RowsLost(lost) => {
                 let partitions = self.data_loss.on_rows_lost(cx, &lost);
                 self.chain.on_rows_lost(cx, &partitions);
+            }
+            Input::GiveUpLostKeys => {
+                cx.shared.give_up_lost_keys();
+                self.data_loss.schedule_check(cx);
             }
             Input::ClientGone { call } => {
                 self.coordinator.on_client_gone(cx, call);
@@ -403,6 +409,7 @@ impl Protocols {
             Body::Scan(ScanMessage::Abandoned(id)) => self.on_scan_reply(cx, from, id, RowsReply::Elsewhere),
             Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
             Body::Stream(message) => self.streams.on_message(cx, from, message),
+            Body::RangeRepair(message) => self.range_repair.on_message(cx, &self.chain, from, message),
             Body::Disk(DiskMessage::Space { is_full, health, accusations }) => {
                 let is_serving = self.identity.status() == IdentityStatus::Member;
                 health_reports::on_report(cx, from, (is_full, health, accusations), is_serving);
@@ -574,6 +581,12 @@ impl Protocols {
                 outcome,
                 self.identity.status() == IdentityStatus::Member,
             ),
+            Owner::RangeRepair => {
+                let is_restored = self.range_repair.on_stored(cx, &mut self.chain, token, outcome);
+                if is_restored && self.identity.status() == IdentityStatus::Member {
+                    self.data_loss.advance_repairs(cx, &mut self.range_repair, &self.chain);
+                }
+            }
             Owner::PrefixCheck => self.prefix_check.on_stored(cx, outcome),
             Owner::Cleanup => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
@@ -639,7 +652,11 @@ impl Protocols {
                 if let Some(change) = self.data_loss.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
-                if let Some(written_off) = self.data_loss.next_write_off(cx).filter(|_| is_serving) {
+                if is_serving {
+                    self.data_loss.advance_repairs(cx, &mut self.range_repair, &self.chain);
+                }
+                if let Some(written_off) = self.data_loss.next_write_off(cx, &self.range_repair).filter(|_| is_serving)
+                {
                     let hint_steps = self.hints.on_write_off(cx, &written_off);
                     self.data_loss.write_off(cx, written_off, hint_steps);
                 }

@@ -98,7 +98,7 @@ exemptions! {
     SlowHardware "slow-hardware" Impossible counted,
     /// A replica that was given up while it was cut off answers requests of less than a majority, until it learns of that.
     UnawareReplica "unaware-replica" Impossible counted,
-    /// A run that must stay live damages only a minority of each replica set.
+    /// A run that must stay live damages the WALs or whole disks of only a minority of each replica set. Rows may be damaged on all.
     DamagedMajority "damaged-majority" Impossible fixed,
     /// Single requests, elections and failure detection have deadlines only if the delays of the hardware are bounded.
     UnboundedDelay "unbounded-delay" Impossible fixed,
@@ -168,7 +168,7 @@ exemptions! {
     /// The search for an order of a key's operations stops after 2 million states, which a long run with hundreds of indeterminate writes on one key can reach. Its responses since the last finished search are then not checked for linearizability, so the run ends as unknown.
     SearchBudget "search-budget" Unchecked counted,
 
-    /// Damage to a tree is a range of rows or single values, never a file or the node's own metadata. A stale block is refused at once, as by its digest, and old rows show when the loss is written off.
+    /// Damage to a tree is a range of rows or single values, never a file or the node's own metadata. A stale block is refused at once, as by its digest, and old rows show when the loss ends.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.
     TreeSpace "tree-space" ModelGap fixed,

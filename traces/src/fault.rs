@@ -378,7 +378,7 @@ pub enum Fault {
         /// The affected node.
         #[serde(with = "names::node")]
         n: NodeId,
-        /// The index of the first key in tree order, modulo the number of keys, or [`Fault::NEWEST_KEY`].
+        /// The index of the first key in tree order, modulo the number of keys, or [`Fault::NEWEST_KEY`] or [`Fault::NO_KEY`].
         first: u32,
         /// The number of following keys that are also affected, if they exist.
         more: u32,
@@ -463,6 +463,8 @@ impl Fault {
     pub const FROM_THE_NEWEST: u64 = 1 << 32;
     /// Selects the key with the node's most recent version.
     pub const NEWEST_KEY: u32 = u32::MAX;
+    /// Selects no key, but all the rows after them: indexes, hints and the logs of chains.
+    pub const NO_KEY: u32 = u32::MAX - 1;
     /// How long the time service takes to correct the wall clock after a [`Fault::Suspend`].
     pub const WALL_CLOCK_CORRECTION: u64 = 200_000;
 

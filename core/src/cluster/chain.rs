@@ -76,7 +76,8 @@ impl ClusterState {
             {
                 let before = self.applied_replicas(config.group, config.partition);
                 let is_forced = before.chain().head().is_none() && config.replicas().chain().head().is_some();
-                config.recovered_at = if is_forced { Some(config.epoch) } else { before.recovered_at() };
+                config.recovered_at =
+                    if is_forced { Some(config.epoch) } else { config.recovered_at.max(before.recovered_at()) };
             }
         }
     }
@@ -106,7 +107,7 @@ impl ClusterState {
                             |node: &NodeId| kept.len() < usize::from(replicas.size()) && !kept.contains(node);
                         replicas.chain().serving.into_iter().filter(is_dropped).collect()
                     }
-                    Step::Abort | Step::Count { .. } => Vec::new(),
+                    Step::Abort | Step::Count { .. } | Step::Renew { .. } => Vec::new(),
                 })
                 .collect(),
             Change::Admit { member, .. } => serves(member.id),
@@ -175,6 +176,11 @@ pub(super) fn apply_step(
         (Step::Count { node, generation }, Stage::Settled) if config.old.iter().all(|replica| !replica.counted) => {
             let slot = config.old.iter_mut().find(|replica| replica.node == *node && replica.generation == *generation);
             slot.ok_or(ChangeError::NoSuchCopy { node: *node, generation: *generation })?.counted = true;
+        }
+        // A joiner may hold keys that the chain gives up, so it starts again.
+        (Step::Renew { node }, _) if serves(&config, *node) => {
+            config.recovered_at = Some(epoch);
+            config.new.clear();
         }
         _ => return Err(ChangeError::Stage { partition, stage }),
     }

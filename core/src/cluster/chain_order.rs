@@ -63,7 +63,12 @@ impl ClusterState {
                 old.sort_by_key(|replica| Some(replica.node) != head);
                 Some(PartitionConfig { epoch, old, new: Vec::new(), ..config.clone() })
             }
-            Step::WriteBoth { .. } | Step::UseNew | Step::Abort | Step::Count { .. } | Step::Out { .. } => None,
+            Step::WriteBoth { .. }
+            | Step::UseNew
+            | Step::Abort
+            | Step::Count { .. }
+            | Step::Out { .. }
+            | Step::Renew { .. } => None,
         }
     }
 

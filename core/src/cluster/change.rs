@@ -97,8 +97,11 @@ impl Change {
     }
 
     /// Returns the lowest cluster version that understands this change.
-    pub const fn min_version(&self) -> ClusterVersion {
+    pub fn min_version(&self) -> ClusterVersion {
         match self {
+            Self::Partitions(steps) if steps.iter().any(|it| matches!(it.step, Step::Renew { .. })) => {
+                ClusterVersion(4)
+            }
             Self::Nothing
             | Self::Admit { .. }
             | Self::Remove { .. }
@@ -151,6 +154,12 @@ pub enum Step {
     /// Marks a replica as out of sync, so that the others continue without it. Used for an unresponsive chain member,
     /// and for a replica that has lost data.
     Out {
+        /// The replica's node.
+        node: NodeId,
+    },
+    /// Records that a replica has lost rows, but stays in sync. It gets a new generation. A chain instead counts as
+    /// recovered, because it gives those rows up. Needs cluster version 4.
+    Renew {
         /// The replica's node.
         node: NodeId,
     },
@@ -352,7 +361,7 @@ impl ClusterState {
             if self.is_chain(config.group) && config.replicas().chain().joins == Some(node) {
                 config.new.clear();
             }
-            config.start_new_generation(node, epoch);
+            config.start_new_generation(node, epoch, false);
             ClusterRow::Partition(config)
         })
     }
@@ -461,7 +470,13 @@ impl ClusterState {
                 if !config.old.iter().any(|replica| replica.counted && replica.node != *node) {
                     return Err(ChangeError::LastCopy { partition });
                 }
-                config.start_new_generation(*node, epoch);
+                config.start_new_generation(*node, epoch, false);
+            }
+            (Step::Renew { node }, _) => {
+                if !config.old.iter().any(|replica| replica.counted && replica.node == *node) {
+                    return Err(ChangeError::NoSuchCopy { node: *node, generation: epoch });
+                }
+                config.start_new_generation(*node, epoch, true);
             }
             (Step::WriteBoth { .. } | Step::UseNew | Step::Abort, stage) => {
                 return Err(ChangeError::Stage { partition, stage });

@@ -46,7 +46,7 @@ pub struct PartitionConfig {
     pub new: Vec<ReplicaSlot>,
     /// Tombstones up to this timestamp may have been purged. In a chain it is a sequence number.
     pub gc_floor: Hlc,
-    /// The last epoch at which a chain without serving members was forced back into service.
+    /// The last epoch at which an operator has made a chain give up writes.
     pub recovered_at: Option<Epoch>,
 }
 
@@ -61,14 +61,14 @@ impl PartitionConfig {
         Replicas::of_slots(self.epoch, [&self.old, &self.new], self.gc_floor, self.recovered_at)
     }
 
-    /// Replaces a node's lost or unusable replica with a new generation that is out of sync.
-    pub(super) fn start_new_generation(&mut self, node: NodeId, generation: Epoch) {
+    /// Replaces a node's lost or damaged replica with a new generation.
+    pub(super) fn start_new_generation(&mut self, node: NodeId, generation: Epoch, is_in_sync: bool) {
         // The remaining replicas may no longer be a quorum, or may have lost what they fetched.
         if self.replicas().is_shrinking() {
             self.new.clear();
         }
         for replica in self.old.iter_mut().chain(&mut self.new).filter(|replica| replica.node == node) {
-            *replica = ReplicaSlot { node, generation, counted: false };
+            *replica = ReplicaSlot { node, generation, counted: is_in_sync };
         }
     }
 
@@ -174,7 +174,7 @@ impl<'a> Replicas<'a> {
         self.floor
     }
 
-    /// Returns the last epoch at which a chain without serving members was forced back into service. It
+    /// Returns the last epoch at which an operator has made a chain give up writes. It
     /// continued from an incomplete replica, so its sequence numbers may have named other updates before.
     pub(crate) fn recovered_at(self) -> Option<Epoch> {
         self.recovered_at

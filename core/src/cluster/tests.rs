@@ -148,6 +148,22 @@ fn new_incarnation_starts_with_out_of_sync_replicas() {
 }
 
 #[test]
+fn renewed_replica_stays_in_sync_and_only_such_a_replica_is_renewed() {
+    let mut state = five_members();
+    let renew = step(Step::Renew { node: NodeId(2) });
+    assert_eq!(renew.min_version(), ClusterVersion(4));
+    let finalize = Change::amend(Amendment::Finalize { version: ClusterVersion(4) }, state.epoch());
+    apply(&mut state, &finalize).unwrap();
+
+    apply(&mut state, &renew).unwrap();
+    let renewed = ReplicaSlot { node: NodeId(2), generation: state.epoch(), counted: true };
+    assert_eq!(state.replicas(G, P).replica_on(NodeId(2)), Some(renewed));
+
+    apply(&mut state, &admit(2, 77)).unwrap();
+    assert_matches!(apply(&mut state, &renew), Err(ChangeError::NoSuchCopy { .. }));
+}
+
+#[test]
 fn replica_can_be_marked_out_only_while_another_is_in_sync() {
     let mut state = five_members();
     let out = |node| step(Step::Out { node: NodeId(node) });

@@ -115,6 +115,8 @@ pub enum Input {
         /// Its queue.
         queue: SendQueue,
     },
+    /// An operator gives up the keys that [`crate::Node::lost_keys`] names.
+    GiveUpLostKeys,
 }
 
 /// The data messages that wait to be sent to one peer.

@@ -8,6 +8,7 @@ use crate::types::id::{Boot, Epoch, GroupId, Incarnation, LogPosition, NodeId, P
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::shared::Shared;
+use crate::types::span::Span;
 use crate::types::version::{Hlc, Put, PutResult, Record, Summary};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -55,6 +56,26 @@ pub enum StoreOp {
         /// As for `Scan`.
         bytes_max: u32,
     },
+    /// Like `ScanMetadata`, for the first chunk of a span. Rows beyond the span cannot make it fail.
+    ScanSpan {
+        /// The rows to examine.
+        span: Box<Span>,
+        /// Those to return. The others count toward the chunk too, so it may be empty although more follow.
+        rows: SpanRows,
+        /// As for `Scan`. Values that are left out count toward it.
+        bytes_max: u32,
+    },
+}
+
+/// The rows that a [`StoreOp::ScanSpan`] returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SpanRows {
+    /// All of them. The scan fails if one may be lost.
+    All,
+    /// Those that are known not to be lost.
+    Intact,
+    /// The *remains*: what the tree still holds in the place of lost rows. They may be stale, or deleted long ago.
+    Remains,
 }
 
 /// Maximum bytes of keys and values in one chunk of a scan or range deletion; a chunk may exceed it by one row. This
@@ -125,7 +146,7 @@ pub enum Step {
     /// Persists a fact about this node. Boxed because facts are rare and large, and would enlarge every operation.
     Fact(Box<Fact>),
     /// Accepts the loss of rows in some partitions: their remaining rows become readable, as if the lost ones had never
-    /// existed. Must be the first step of its operation, and is allowed only for replicas that are out of sync.
+    /// existed. Must be the first step of its operation. A replica that stays in sync must have restored its records.
     WriteOff(Box<WrittenOff>),
     /// Deletes a data row if it holds this record, apart from the bytes of its values. The outcome is
     /// [`StepOutcome::Merged`].
@@ -138,6 +159,18 @@ pub enum Step {
     /// Indexes the next chunk of a partition. The outcome is [`StepOutcome::Cleared`], without a resume key once the
     /// index is complete.
     Backfill(Backfill),
+    /// Ends the loss of the rows in a span, if the other steps succeed. Those see the remains, and must correct them.
+    /// Must be the first step of its operation. It needs cluster version 4.
+    Restore(Box<Restored>),
+}
+
+/// The arguments of a [`Step::Restore`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The number of the last loss covered. Losses discovered later are unaffected.
+    pub up_to: u32,
+    /// The rows.
+    pub span: Span,
 }
 
 /// The arguments of a [`Step::Backfill`].
@@ -155,7 +188,7 @@ pub struct Backfill {
 /// never have held any rows. Requests for a row in the range fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRows {
-    /// Identifies this loss among all losses known to the disk.
+    /// Identifies this loss among all losses known to the disk. The parts of a partly restored loss share it.
     pub number: u32,
     /// The first encoded row key; see [`Row::encode`].
     pub first: Bytes,
@@ -164,6 +197,13 @@ pub struct LostRows {
 }
 
 impl LostRows {
+    /// Returns the parts of a loss that have not been restored. If there is none, one without rows stands for the loss
+    /// until it is written off.
+    pub fn of_parts(number: u32, parts: &[[Bytes; 2]]) -> impl Iterator<Item = Self> {
+        let without_rows = parts.is_empty().then(<[Bytes; 2]>::default);
+        parts.iter().cloned().chain(without_rows).map(move |[first, last]| Self { number, first, last })
+    }
+
     /// Returns whether the lost range includes a row from `first` to `last`.
     pub(crate) fn intersects(&self, first: &Row, last: &Row) -> bool {
         self.first <= last.encode() && first.encode() <= self.last
@@ -235,7 +275,7 @@ pub enum StepOutcome {
     },
     /// The result of a dot assignment.
     Minted(Box<PutResult>),
-    /// A put, delete, fact, settle or write-off step completed.
+    /// A put, delete, fact, settle, write-off or restore step completed.
     Written,
     /// Expired values were removed.
     Expired {
@@ -295,6 +335,7 @@ impl Step {
             Self::Backfill(Backfill { partition: PartitionRef { group, id: partition }, .. }) => {
                 RowRange { kind: RowKind::Index, group: *group, partition: *partition }
             }
+            Self::Restore(restored) => restored.span.range,
             Self::Fact(_) | Self::WriteOff(_) => RowRange::own(RowKind::Fact),
         }
     }

@@ -43,7 +43,8 @@ pub enum Advice {
         /// The reason why admission would be refused.
         reason: Refusal,
     },
-    /// Recover from [`Obstacle::DataLoss`], or from [`Obstacle::NoMajority`] if its members are permanently lost.
+    /// Recover from [`Obstacle::DataLoss`] or [`Obstacle::LostKeys`], or from [`Obstacle::NoMajority`] if its members
+    /// are permanently lost.
     Recover(Obstacle),
     /// Resume rebalancing.
     Resume,
@@ -61,7 +62,9 @@ pub fn advice(survey: &Survey) -> Vec<Advice> {
         Some(obstacle) => steps.push(Advice::Recover(obstacle)),
         None => {
             steps.extend(for_lost_members(survey, &Vec::from_iter(staying().filter(|member| member.is_down()))));
-            steps.extend(Obstacle::data_loss(survey).map(Advice::Recover));
+            steps.extend(
+                Obstacle::data_loss(survey).into_iter().chain(Obstacle::lost_keys(survey)).map(Advice::Recover),
+            );
         }
     }
     steps.extend(survey.newcomers.iter().map(|newcomer| {
@@ -126,9 +129,11 @@ impl Advice {
             Self::LowerReplicas { amendments, .. } => amend(amendments.clone()),
             Self::Replace(name) => Command::Replace(name.clone()),
             Self::Add(newcomer) => Command::Add(newcomer.name.clone()),
-            Self::Recover(Obstacle::NoMajority { survivor, .. } | Obstacle::DataLoss { survivor }) => {
-                Command::Recover(survivor.clone()?)
-            }
+            Self::Recover(
+                Obstacle::NoMajority { survivor, .. }
+                | Obstacle::DataLoss { survivor }
+                | Obstacle::LostKeys { survivor, .. },
+            ) => Command::Recover(survivor.clone()?),
             Self::Resume => amend([Amendment::Resume].into()),
             Self::Upgrade(version) => Command::Upgrade(*version),
             Self::Restart(_)

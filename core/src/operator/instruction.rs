@@ -33,6 +33,8 @@ pub enum Instruction {
     RaiseDiskVersion(ClusterVersion),
     /// Propose an amendment that was planned at this epoch.
     Amend(Amendment, Epoch),
+    /// Continue without the keys that no replica can read.
+    GiveUpLostKeys,
 }
 
 /// The host's part in carrying out an instruction.
@@ -44,6 +46,8 @@ pub enum Action {
     Rejoin,
     /// Raise the disk format durably, unless it is already that high.
     RaiseDiskVersion(ClusterVersion),
+    /// Deliver `Input::GiveUpLostKeys`.
+    GiveUpLostKeys,
 }
 
 /// The knowledge on which a node decides about an instruction.
@@ -141,6 +145,7 @@ impl NodeView {
             Instruction::RaiseDiskVersion(version) => {
                 return self.check_support(*version).map(|()| Action::RaiseDiskVersion(*version));
             }
+            Instruction::GiveUpLostKeys => return Ok(Action::GiveUpLostKeys),
             Instruction::AdmitNew(name) if self.named(name).is_some() => Err(Refusal::Namesake(name.clone())),
             Instruction::Admit(name) | Instruction::AdmitNew(name) => self.admit(name),
             Instruction::Remove(name) => self.remove(name, false),

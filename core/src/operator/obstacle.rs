@@ -62,6 +62,13 @@ pub enum Obstacle {
     CutLink(String),
     /// This member is down, and has the newest copy of a partition that needs a forced recovery.
     NewestCopy(String),
+    /// Some keys are damaged on every replica that is in sync.
+    LostKeys {
+        /// Describes their ranges.
+        ranges: Vec<String>,
+        /// The member to name in `recover`.
+        survivor: Option<String>,
+    },
 }
 
 impl Obstacle {
@@ -70,6 +77,7 @@ impl Obstacle {
         Self::no_majority(survey)
             .or_else(|| Self::unavailable_member(survey, except))
             .or_else(|| Self::data_loss(survey))
+            .or_else(|| Self::lost_keys(survey))
             .or_else(|| Self::broken_disk(survey))
             .or_else(|| Self::full_disks(survey))
             .or_else(|| Self::cut_link(survey))
@@ -148,6 +156,13 @@ impl Obstacle {
             Self::unavailable_member(survey, None).is_none() && survey.has_data_loss().unwrap_or_else(is_likely);
         is_lost.then(|| Self::DataLoss { survivor: survey.best_survivor().map(|member| member.name.clone()) })
     }
+
+    pub(super) fn lost_keys(survey: &Survey) -> Option<Self> {
+        let reported = survey.members.iter().flat_map(|member| &member.node).flat_map(|node| &node.lost_keys);
+        let ranges = Vec::from_iter(reported.cloned().collect::<alloc::collections::BTreeSet<String>>());
+        let survivor = survey.best_survivor().map(|member| member.name.clone());
+        (!ranges.is_empty()).then_some(Self::LostKeys { ranges, survivor })
+    }
 }
 
 impl fmt::Display for Obstacle {
@@ -164,6 +179,13 @@ impl fmt::Display for Obstacle {
                 f,
                 "some partitions had most of their replicas on lost members; if they stay without a quorum, \
                  continue with the data that is left: quorate cluster recover {}",
+                survivor.as_deref().unwrap_or("NAME")
+            ),
+            Self::LostKeys { ranges, survivor } => write!(
+                f,
+                "no replica has an intact copy of {}; requests for them fail; to continue without them: quorate \
+                 cluster recover {} --accept-loss",
+                ranges.join(", "),
                 survivor.as_deref().unwrap_or("NAME")
             ),
             Self::Down(name) => {

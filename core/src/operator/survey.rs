@@ -109,6 +109,9 @@ pub struct NodeReport {
     /// Whether it would move partitions as the Raft leader. If so, `add` waits for the new member's share.
     #[serde(default)]
     pub rebalances: bool,
+    /// Describes the first few of [`crate::Node::lost_keys`].
+    #[serde(default)]
+    pub lost_keys: Vec<String>,
 }
 
 /// Whether a node serves, and if not, why.
@@ -395,6 +398,7 @@ impl NodeReport {
             is_disk_broken: false,
             is_slow: false,
             rebalances: false,
+            lost_keys: Vec::new(),
         }
     }
 }

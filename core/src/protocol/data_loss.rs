@@ -1,23 +1,22 @@
-//! Data-loss handling: replaces a replica whose disk has lost rows.
-//!
-//! A copy with missing rows must not be mistaken for a complete one. It is first marked out of sync; its remaining rows
-//! then become the starting point of a rebuild.
+//! Data-loss handling: decides what becomes of a replica whose disk has lost rows.
 //!
 //! The store reports its lost ranges when it is opened, and later ones as it finds them. It rejects access to any row in
-//! them. For each affected partition the following steps run in order, each durable before the next:
+//! them, so a copy with missing rows is never mistaken for a complete one.
+//!
+//! A replica normally stays in sync, and `range_repair` restores its lost records. The loss is then written off
+//! ([`Step::WriteOff`]), which makes the remains of its other rows readable: indexes, hints and cursors.
+//!
+//! A replica is rebuilt instead if it is not in sync anyway, if it is a chain member that cannot load its log, or before
+//! cluster version 4. The following steps then run in order, each durable before the next:
 //!
 //! 1. The cluster commits that the local replica is out of sync and starts a new generation ([`ClusterStep::Out`]).
 //!    This waits while another replica is unreachable or out of sync, because an incomplete copy is better than none. A
 //!    replica that was already out of sync starts a new generation too, since the others may have recorded that it has
 //!    all their data. Chain members handle this step themselves.
-//! 2. The loss is written off ([`Step::WriteOff`]), which makes the remaining rows readable. They are valid but may be
-//!    stale.
+//! 2. The loss is written off. The remaining rows are valid but may be stale.
 //! 3. The other replicas stream the missing data (for a chain partition, all data), and the replica is in sync again.
 //!
-//! If no other replica exists, access to the lost range fails forever: an error is better than a wrong result.
-//!
-//! A replica that meets corrupt rows stays in sync for its other rows until the store reports them as lost, unless a move
-//! replaces it: see [`yield_to_move`].
+//! A replica whose corrupt rows are never reported as lost can give way to a move: see [`yield_to_move`].
 //!
 //! State: the number of the newest loss, and the write-off in flight. The affected partitions are in [`NodeState`],
 //! because other protocols need them. After a restart the state is rebuilt from the ranges that the store still reports
@@ -28,6 +27,8 @@
 use crate::cluster::{Change, PartitionChange, ReplicaSlot, Step as ClusterStep};
 use crate::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome, WrittenOff};
 use crate::io::timers::LossTimer;
+use crate::protocol::chain::Chain;
+use crate::protocol::range_repair::{self, RangeRepair};
 use crate::protocol::rebuild;
 use crate::state::context::{Context, NodeState, is_durable};
 use crate::types::chain_update::{row_at, update_range};
@@ -37,6 +38,7 @@ use crate::types::keyspace::{Consistency, Keyspace, Need};
 use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -80,14 +82,22 @@ impl DataLoss {
             let replica = shared.cluster.replicas(partition.group, partition.id).replica_on(shared.me);
             shared.damaged_partitions.insert(partition, replica.map_or(Epoch(0), |replica| replica.generation));
         }
+        shared.losses.on_reported(lost, &partitions);
         partitions
+    }
+
+    /// Continues the repairs of lost rows.
+    pub(crate) fn advance_repairs(&self, cx: &mut Context<'_>, repair: &mut RangeRepair, chain: &Chain) {
+        if let Some(newest_loss) = self.newest_loss {
+            repair.advance(cx, chain, newest_loss);
+        }
     }
 
     pub(crate) fn has_losses(&self) -> bool {
         self.newest_loss.is_some()
     }
 
-    /// Returns the change to propose, if any, that marks damaged replicas out of sync.
+    /// Returns the change to propose, if any, for the damaged replicas.
     pub(crate) fn on_timeout(
         &self,
         cx: &mut Context<'_>,
@@ -95,31 +105,42 @@ impl DataLoss {
         is_serving: bool,
     ) -> Option<Change> {
         self.schedule_check(cx);
-        let steps =
-            cx.shared.damaged_partitions.iter().filter(|(partition_ref, generation)| {
-                is_serving && should_abandon_copy(cx, **partition_ref, **generation)
-            });
-        let mark_out = |(&PartitionRef { group, id: partition }, _): (&PartitionRef, &Epoch)| {
-            let step = ClusterStep::Out { node: cx.shared.me };
-            PartitionChange { group, partition, step }
+        let shared = &*cx.shared;
+        let step_for = |partition: PartitionRef| {
+            let is_abandoned = shared.must_rebuild(partition)
+                && should_abandon_copy(cx, partition, shared.damaged_partitions[&partition]);
+            let step = match is_abandoned {
+                true => ClusterStep::Out { node: shared.me },
+                false => range_repair::required_step(shared, partition)?,
+            };
+            Some(PartitionChange { group: partition.group, partition: partition.id, step })
         };
-        let steps: Vec<PartitionChange> = cx.shared.config.limits.take(Limit::ChangePartitions, steps.map(mark_out));
+
+        // A damaged value can lack a copy although no row is lost.
+        let given_up = shared.losses.spans_without_copy().map(|span| span.range.partition_ref());
+        let partitions: BTreeSet<PartitionRef> = shared.damaged_partitions.keys().copied().chain(given_up).collect();
+        let steps = partitions.into_iter().filter(|_| is_serving).filter_map(step_for);
+        let steps: Vec<PartitionChange> = shared.config.limits.take(Limit::ChangePartitions, steps);
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 
-    fn schedule_check(&self, cx: &mut Context<'_>) {
-        if self.has_losses() && !cx.shared.timers.is_set(LossTimer::Look) {
+    pub(crate) fn schedule_check(&self, cx: &mut Context<'_>) {
+        let has_work = self.has_losses() || cx.shared.losses.spans_without_copy().next().is_some();
+        if has_work && !cx.shared.timers.is_set(LossTimer::Look) {
             let at = cx.instant() + cx.shared.config.resend_interval;
             cx.shared.timers.set(LossTimer::Look, at);
         }
     }
 
     /// Returns the next losses that can be written off, if any.
-    pub(crate) fn next_write_off(&self, cx: &Context<'_>) -> Option<WrittenOff> {
+    pub(crate) fn next_write_off(&self, cx: &Context<'_>, repair: &RangeRepair) -> Option<WrittenOff> {
         let up_to = self.newest_loss.filter(|_| self.in_flight.is_none())?;
         let (lost, me) = (&cx.shared.damaged_partitions, cx.shared.me);
-        let can_write_off = |PartitionRef { group, id: partition }: PartitionRef, generation: Epoch| {
-            let replicas = cx.shared.cluster.replicas(group, partition);
+        let can_write_off = |partition: PartitionRef, generation: Epoch| {
+            if repair.is_busy(partition) || !cx.shared.must_rebuild(partition) {
+                return !repair.is_busy(partition) && cx.shared.is_restored(partition);
+            }
+            let (group, replicas) = (partition.group, cx.shared.cluster.replicas(partition.group, partition.id));
             let is_new = |replica: ReplicaSlot| replica.generation != generation || cx.shared.cluster.is_chain(group);
             replicas.replica_on(me).is_none_or(|replica| is_new(replica) && replicas.needs_rebuild(me))
         };
@@ -135,7 +156,10 @@ impl DataLoss {
     /// Issues a write-off, atomically with the steps in `more`.
     pub(crate) fn write_off(&mut self, cx: &mut Context<'_>, written_off: WrittenOff, mut more: Vec<Step>) {
         // A damaged chain replica's position no longer shows what it is missing. Delete it to force a full transfer.
-        let chains = written_off.partitions.iter().filter(|&&(group, _)| cx.shared.cluster.is_chain(group));
+        let chains = written_off
+            .partitions
+            .iter()
+            .filter(|it| cx.shared.cluster.is_chain(it.0) && cx.shared.must_rebuild((**it).into()));
         more.extend(chains.map(|&(group, partition)| Step::Delete { row: row_at(update_range(group, partition), 0) }));
         let steps = NonEmpty { first: Step::WriteOff(Box::new(written_off.clone())), more };
         let token = cx.store(Owner::DataLoss, StoreOp::Apply { steps });
@@ -160,6 +184,10 @@ impl DataLoss {
             !written_off.partitions.is_empty(),
             "losses: the remains of a damaged replica start a new generation"
         );
+        written_off.partitions.iter().for_each(|it| cx.shared.losses.on_written_off((*it).into(), written_off.up_to));
+        if written_off.is_all {
+            cx.shared.losses.on_all_written_off();
+        }
         let lost = &mut cx.shared.damaged_partitions;
         match written_off.is_all {
             true => (self.newest_loss, *lost) = (None, Default::default()),
@@ -179,9 +207,9 @@ impl DataLoss {
 /// Returns the change that lets a move end without the local replica, which it replaces and which has corrupt rows.
 ///
 /// No operator has asked for this, so the default levels must lose neither a write nor their quorum.
-pub(crate) fn yield_to_move(cx: &Context<'_>, partition: PartitionRef) -> Option<Change> {
-    // A damaged value is repaired, and the move then continues.
-    if cx.shared.damaged_values.iter().any(|(damaged, _)| *damaged == partition) {
+pub(crate) fn yield_to_move(cx: &mut Context<'_>, partition: PartitionRef) -> Option<Change> {
+    // The move continues after a repair.
+    if cx.shared.damaged_values.iter().any(|(damaged, _)| *damaged == partition) || cx.expects_repair(partition) {
         return None;
     }
 

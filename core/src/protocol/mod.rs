@@ -20,6 +20,7 @@
 //! | `stream` | the bulk copy that precedes a rebuild |
 //! | `rebuild` | rebuilding a replica from the other replicas |
 //! | `data_loss` | recovery from the loss of local rows |
+//! | `range_repair` | replacement of lost rows from the other replicas |
 //! | `disk_space` | reports of a full disk |
 //! | `cleanup` | dropping partitions that have moved away |
 //! | `ttl` | expiry of values |
@@ -41,6 +42,7 @@ pub(crate) mod identity;
 pub(crate) mod join_contacts;
 pub(crate) mod prefix_check;
 pub(crate) mod raft;
+pub(crate) mod range_repair;
 pub(crate) mod rebuild;
 pub(crate) mod region_relay;
 pub(crate) mod replica;

@@ -9,6 +9,8 @@
 //!
 //! A key that a request needs goes first, and keys whose source is missing back off together: see `state/value_waits.rs`.
 //!
+//! A value that no replica can read is reported. Once an operator gives it up, its row is purged.
+//!
 //! State: the damaged keys, and the one attempt in progress. After a restart the host reports the keys again.
 
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
@@ -22,6 +24,7 @@ use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::row::{Row, RowValue};
+use crate::types::span::Span;
 use crate::types::time::{Duration, Instant};
 use crate::types::version::{Hlc, Record};
 use alloc::collections::BTreeSet;
@@ -61,6 +64,10 @@ enum Stage {
     /// Reading the local metadata, to compare it with a replica's record.
     Comparing(StoreToken, Record),
     Storing(StoreToken),
+    /// Reading the metadata of a value that an operator has given up.
+    Identifying(StoreToken),
+    /// Reading that value once more, so that a newer one is not purged.
+    Confirming(StoreToken, Record),
 }
 
 impl ValueRepair {
@@ -74,7 +81,14 @@ impl ValueRepair {
     pub(crate) fn deadline(&self, shared: &NodeState) -> Option<Instant> {
         match &self.attempt {
             Some((_, Stage::Asking { deadline, .. })) => Some(*deadline),
-            Some((_, Stage::Verifying(_) | Stage::Comparing(..) | Stage::Storing(_))) => None,
+            Some((
+                _,
+                Stage::Verifying(_)
+                | Stage::Comparing(..)
+                | Stage::Storing(_)
+                | Stage::Identifying(_)
+                | Stage::Confirming(..),
+            )) => None,
             None if shared.damaged_values.is_empty() => None,
             None => self.waiting.first().map(|(at, ..)| *at).into_iter().chain(shared.value_waits.deadline()).min(),
         }
@@ -131,7 +145,7 @@ impl ValueRepair {
             return self.on_source_missing(cx, attempt, is_serving);
         };
 
-        // A scan can begin shortly before its prefix.
+        // A source of release 0.5.0 scans, and can begin shortly before the key.
         if is_serving && last.as_ref().is_some_and(|last| *last < attempt.key) {
             return self.ask(cx, attempt, from, last);
         }
@@ -145,7 +159,13 @@ impl ValueRepair {
     }
 
     pub(crate) fn awaits(&self, token: StoreToken) -> bool {
-        matches!(self.attempt, Some((_, Stage::Verifying(issued) | Stage::Comparing(issued, _) | Stage::Storing(issued))) if issued == token)
+        match &self.attempt {
+            Some((_, Stage::Verifying(issued) | Stage::Storing(issued) | Stage::Identifying(issued))) => {
+                *issued == token
+            }
+            Some((_, Stage::Comparing(issued, _) | Stage::Confirming(issued, _))) => *issued == token,
+            Some((_, Stage::Asking { .. })) | None => false,
+        }
     }
 
     pub(crate) fn on_stored(
@@ -158,9 +178,9 @@ impl ValueRepair {
     ) {
         let (attempt, stage) = self.attempt.take().expect("an attempt lasts until its storage operation completes");
         match (stage, outcome) {
-            (Stage::Verifying(_), StoreOutcome::Found { .. }) => {
+            (Stage::Verifying(_) | Stage::Confirming(..), StoreOutcome::Found { .. }) => {
                 resume_expiry(cx, attempt.partition);
-                cx.shared.damaged_values.remove(&(attempt.partition, attempt.key));
+                attempt.end(cx);
             }
             (Stage::Storing(_), StoreOutcome::Applied { .. }) => {
                 sometimes!(cx, "value repair: a damaged value is replaced");
@@ -168,9 +188,9 @@ impl ValueRepair {
                 // The row may have changed since the comparison, so only a read ends the repair.
                 self.waiting.insert((Instant::ZERO, attempt.partition, attempt.key));
             }
-            // The row itself is lost. Only a rebuild restores it, and that must not wait for this repair.
-            (Stage::Comparing(..), StoreOutcome::Failed { error: StoreError::Corrupt }) => {
-                cx.shared.damaged_values.remove(&(attempt.partition, attempt.key));
+            // The row itself is lost. A range repair restores it, and that must not wait for this one.
+            (Stage::Comparing(..) | Stage::Identifying(_), StoreOutcome::Failed { error: StoreError::Corrupt }) => {
+                attempt.end(cx);
             }
             _ if !is_serving || !attempt.may_write(cx, chain, hints) => self.wait_for_own_replica(cx, attempt),
             (Stage::Verifying(_), StoreOutcome::Failed { .. }) => self.ask_next(cx, attempt, is_serving),
@@ -184,10 +204,20 @@ impl ValueRepair {
                 let token = attempt.submit(cx, StoreOp::step(Step::Merge { row: attempt.row(), record }));
                 self.attempt = Some((attempt, Stage::Storing(token)));
             }
-            (Stage::Comparing(..), StoreOutcome::Found { .. }) => self.retry_later(cx, attempt),
-            (Stage::Comparing(..) | Stage::Storing(_), StoreOutcome::Failed { .. }) => {
-                self.wait_for_own_replica(cx, attempt)
+            (Stage::Identifying(_), StoreOutcome::Found { value: Some(RowValue::Record(local)) }) => {
+                let token = attempt.submit(cx, StoreOp::Read { row: attempt.row() });
+                self.attempt = Some((attempt, Stage::Confirming(token, local)));
             }
+            (Stage::Confirming(_, expected), StoreOutcome::Failed { error: StoreError::Corrupt }) => {
+                sometimes!(cx, "value repair: a value without an intact copy is given up");
+                let token = attempt.submit(cx, StoreOp::step(Step::Purge { row: attempt.row(), expected }));
+                self.attempt = Some((attempt, Stage::Storing(token)));
+            }
+            (Stage::Comparing(..) | Stage::Identifying(_), StoreOutcome::Found { .. }) => self.retry_later(cx, attempt),
+            (
+                Stage::Comparing(..) | Stage::Storing(_) | Stage::Identifying(_) | Stage::Confirming(..),
+                StoreOutcome::Failed { .. },
+            ) => self.wait_for_own_replica(cx, attempt),
             (stage, outcome) => unreachable!("{stage:?} cannot have the outcome {outcome:?}"),
         }
     }
@@ -204,8 +234,24 @@ impl ValueRepair {
         match attempt.sources.last() {
             Some(&source) if cx.shared.health.is_reachable(source) => self.ask(cx, attempt, source, None),
             Some(_) => self.on_source_missing(cx, attempt, is_serving),
-            None => self.retry_later(cx, attempt),
+            None if cx.shared.value_waits.has_missed_source() => self.retry_later(cx, attempt),
+            None => self.on_no_copy(cx, attempt),
         }
+    }
+
+    /// Handles an attempt in which every source has answered, but none with the value.
+    fn on_no_copy(&mut self, cx: &mut Context<'_>, attempt: Attempt) {
+        let span = Span::of_row(&attempt.row());
+        if cx.shared.is_given_up(&span) {
+            let token = attempt.submit(cx, StoreOp::ReadMetadata { row: attempt.row() });
+            self.attempt = Some((attempt, Stage::Identifying(token)));
+            return;
+        }
+
+        if cx.shared.repairs_ranges() && cx.shared.is_in_sync(attempt.partition) {
+            cx.shared.losses.on_no_copy(span);
+        }
+        self.retry_later(cx, attempt);
     }
 
     fn ask(&mut self, cx: &mut Context<'_>, attempt: Attempt, source: NodeId, after: Option<Key>) {
@@ -248,6 +294,11 @@ impl ValueRepair {
 impl Attempt {
     fn row(&self) -> Row {
         Row::data(self.partition.group, self.partition.id, self.key.clone())
+    }
+
+    fn end(self, cx: &mut Context<'_>) {
+        cx.shared.losses.on_readable(&Span::of_row(&self.row()));
+        cx.shared.damaged_values.remove(&(self.partition, self.key));
     }
 
     fn submit(&self, cx: &mut Context<'_>, op: StoreOp) -> StoreToken {

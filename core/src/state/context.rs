@@ -71,6 +71,7 @@ pub(crate) struct NodeState {
     pub(crate) clearing: Option<PartitionRef>,
     /// Partitions that have lost rows on this disk, each with the generation of the affected copy.
     pub(crate) damaged_partitions: BTreeMap<PartitionRef, Epoch>,
+    pub(crate) losses: super::losses::Losses,
     /// The earliest expiry time in each partition.
     pub(crate) next_expiry: NextExpiry,
     /// Messages from this node to itself. They are handled at the end of the current input and never reach the network.
@@ -116,6 +117,11 @@ impl NodeState {
         let unaccepted =
             members.filter(|node| is_serving && *node != self.me && !self.accepted_peers.contains_key(node));
         self.accepted_peers.keys().copied().chain(unaccepted).collect()
+    }
+
+    /// Returns whether this node has an in-sync replica of a partition.
+    pub(crate) fn is_in_sync(&self, PartitionRef { group, id: partition }: PartitionRef) -> bool {
+        self.cluster.replicas(group, partition).old_replicas().any(|replica| replica.node == self.me && replica.counted)
     }
 
     /// Returns whether a node is in this node's region.

@@ -7,6 +7,7 @@ pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod lease_guard;
 pub(crate) mod local_partitions;
+pub(crate) mod losses;
 pub(crate) mod merkle;
 pub(crate) mod next_expiry;
 pub(crate) mod read_lease;

@@ -73,6 +73,10 @@ impl ValueWaits {
         }
     }
 
+    pub(crate) fn has_missed_source(&self) -> bool {
+        self.missing.is_some()
+    }
+
     /// Returns the keys that need not wait any longer, because the attempt was a probe and has not missed its source.
     pub(crate) fn release(&mut self, is_repaired: bool) -> VecDeque<DamagedKey> {
         match self.origin {

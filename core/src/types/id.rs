@@ -161,6 +161,8 @@ pub enum Owner {
     ValueRepair,
     /// The same in a chain, which has no Merkle hashes.
     ChainValueRepair,
+    /// The repair of lost rows, on either side.
+    RangeRepair,
 }
 
 /// Identifies a storage operation, so that its completion reaches the protocol that issued it.

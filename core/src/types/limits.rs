@@ -75,6 +75,8 @@ crate::limit_table! {
     StreamScans "stream-scans" = 64 => &[1],
     /// The unanswered pulls after which a stream makes room for another partition.
     StreamPulls "stream-pulls" = 6 => COUNT,
+    /// Partitions whose lost rows are fetched at once.
+    RangeRepairs "range-repairs" = 8 => &[1],
     /// A paced chunk of the deletion of a moved partition. The host applies it in one turn of its event loop.
     CleanupBytes "cleanup-bytes" = 128 << 10 => BYTES,
 

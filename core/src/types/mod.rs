@@ -21,6 +21,7 @@ pub(crate) mod partition_map;
 pub mod row;
 pub mod scaling;
 pub mod shared;
+pub mod span;
 pub mod time;
 pub mod transaction;
 pub mod version;

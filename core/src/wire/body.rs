@@ -4,7 +4,7 @@ use super::error::FrameError;
 use super::fields::{Outgoing, Payload};
 use super::frame::{Encoded, FrameKind};
 use super::{
-    chain, config_log, configuration, disk, forward, hint, identity, link, membership, overlap, repair, replica,
+    chain, config_log, configuration, disk, forward, hint, identity, membership, overlap, repair, replica, serialized,
 };
 use crate::io::message::{Body, Kind, Message};
 use crate::stored::chain::ChainFrame;
@@ -26,7 +26,8 @@ pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message)
         Body::Membership(message) => membership::encode(&outgoing, message),
         Body::Disk(message) => disk::encode(&outgoing, message),
         Body::Overlap(message) => overlap::encode(&outgoing, message),
-        Body::Link(message) => link::encode(&outgoing, message),
+        Body::Link(message) => serialized::encode(&outgoing, message),
+        Body::RangeRepair(message) => serialized::encode(&outgoing, message),
         Body::Chain(message) => chain::encode_chain(&outgoing, message),
         Body::Scan(message) => chain::encode(&outgoing, &ChainFrame::of_scan(message)),
         Body::Gc(message) => chain::encode(&outgoing, &ChainFrame::of_gc(message)),
@@ -58,7 +59,8 @@ pub(super) fn decode_message(kind: FrameKind, payload: Payload) -> Result<Messag
         FrameKind::Message(Kind::Membership(kind)) => membership::decode(kind, payload),
         FrameKind::Message(Kind::Disk(kind)) => disk::decode(kind, payload),
         FrameKind::Message(Kind::Overlap(kind)) => overlap::decode(kind, payload),
-        FrameKind::Message(Kind::Link(kind)) => link::decode(kind, payload),
+        FrameKind::Message(kind @ Kind::Link(_)) => serialized::decode(kind, payload, Body::Link),
+        FrameKind::Message(kind @ Kind::RangeRepair(_)) => serialized::decode(kind, payload, Body::RangeRepair),
         FrameKind::Message(Kind::Chain(kind)) => chain::decode(kind, payload),
     }
 }

@@ -60,11 +60,11 @@ mod heartbeat;
 mod hello;
 mod hint;
 mod identity;
-mod link;
 mod membership;
 mod overlap;
 mod repair;
 mod replica;
+mod serialized;
 #[cfg(test)]
 mod tests;
 

@@ -101,6 +101,22 @@ fn link_messages_and_accusations_have_golden_bytes() {
 }
 
 #[test]
+fn range_repair_messages_have_golden_bytes() {
+    use crate::io::message::range_repair::{Page, PageRequest, RangeRepairMessage};
+    use crate::types::row::Row;
+    use crate::types::span::Span;
+
+    let span = Span::of_row(&Row::data(PARTITION.group, PARTITION.id, key()));
+    let page = Page { rows: vec![(key(), record().encode())], to: span.to.clone(), is_complete: true };
+    let request = PageRequest { id: REQUEST, span, epoch: Epoch(9), settled: 300, bytes_max: 1 << 20 };
+    let messages = [
+        ("request", RangeRepairMessage::Request(request.into())),
+        ("reply", RangeRepairMessage::Reply(REQUEST, page.into())),
+    ];
+    assert_golden("range_repair", messages.map(|(name, message)| (name, frame(Body::RangeRepair(message)))));
+}
+
+#[test]
 fn overlap_messages_have_golden_bytes() {
     let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
     let link = LinkId { boot: Boot(3), instance: 300 };

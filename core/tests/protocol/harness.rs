@@ -12,7 +12,7 @@ use quorate_core::io::effect::{ClientResponse, Notice, Outcome};
 use quorate_core::io::input::Request;
 use quorate_core::io::input::{Command, KeyRequest, Lifetime};
 use quorate_core::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
-use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{LostRows, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_core::storage::store::{self, MapTree, Tree, TreeBatch};
 use quorate_core::types::chain_update::Update;
 use quorate_core::types::config::{BootstrapConfig, Config, Member};
@@ -42,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) fails_cleanup: bool,
     /// Steps that store a value fail with a full-disk error.
     pub(crate) is_full: bool,
+    /// The rows that the disk rejects until they are restored or written off.
+    pub(crate) lost: Vec<LostRows>,
     /// Reads and scans of this kind of row fail with this error.
     pub(crate) failing_reads: Option<(RowKind, StoreError)>,
     /// The number of records that were merged into the disk.
@@ -61,6 +63,7 @@ impl Host {
             node,
             disk: MapTree::default(),
             blobs: Blobs::default(),
+            lost: Vec::new(),
             pending_storage,
             notices,
             rows_scanned: BTreeMap::new(),
@@ -88,8 +91,12 @@ impl Host {
                 | StoreOp::ScanMetadata { range, .. },
                 Some((kind, error)),
             ) if range.kind == kind => StoreOutcome::Failed { error },
-            _ => store::execute(&mut BlobTree { rows: &mut self.disk, blobs: &mut self.blobs }, op),
+            _ => store::execute(&mut self.tree(), op),
         }
+    }
+
+    fn tree(&mut self) -> BlobTree<'_> {
+        BlobTree { rows: &mut self.disk, blobs: &mut self.blobs, lost: &mut self.lost }
     }
 }
 
@@ -574,7 +581,7 @@ impl TestCluster {
 
     pub(crate) fn restart_with(&mut self, id: u32, config: Config) {
         let host = self.hosts.get_mut(&id).unwrap();
-        let (facts, position) = (store::facts(&host.disk).unwrap(), LogPosition(host.disk.applied().0));
+        let (facts, position) = (store::facts(&host.tree()).unwrap(), LogPosition(host.disk.applied().0));
         // Give every process a different seed.
         host.starts += 1;
         let node = Node::recover(config, 40 + u64::from(id) + 100 * host.starts, &facts, position);

@@ -53,7 +53,7 @@ pub(crate) fn admit(cluster: &mut TestCluster, id: u32) {
     admit_through(cluster, 1, id);
 }
 
-fn admit_through(cluster: &mut TestCluster, on: u32, id: u32) {
+pub(super) fn admit_through(cluster: &mut TestCluster, on: u32, id: u32) {
     let incarnation = node(cluster, id).sender().unwrap().incarnation;
     let member = Member::new(NodeId(id), "z", format!("r{id}"));
     cluster.propose(on, &Change::Admit { member, address: String::new(), incarnation });

@@ -11,12 +11,12 @@ use quorate_core::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef}
 use quorate_core::types::keyspace::Mode;
 use quorate_core::types::time::Duration;
 
-const MODES: [Mode; 4] = [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain];
-const KEYS: [&str; 3] = ["{p64}a", "{p64}b", "{p64}c"];
-const A_WHILE: Duration = Duration::from_secs(3);
+pub(super) const MODES: [Mode; 4] = [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain];
+pub(super) const KEYS: [&str; 3] = ["{p64}a", "{p64}b", "{p64}c"];
+pub(super) const A_WHILE: Duration = Duration::from_secs(3);
 
 /// Returns a cluster in which each key has its own name as its value, and the replicas.
-fn cluster_with_keys(mode: Mode) -> (TestCluster, [u32; 3]) {
+pub(super) fn cluster_with_keys(mode: Mode) -> (TestCluster, [u32; 3]) {
     let mut cluster = TestCluster::one_partition(mode, false);
     let [a, b, c, _] = cluster.roles();
     KEYS.into_iter().for_each(|k| drop(call(&mut cluster, a, put(k, k))));
@@ -34,6 +34,10 @@ fn report(cluster: &mut TestCluster, id: u32, k: &str) {
 
 fn is_repaired(cluster: &TestCluster, id: u32) -> bool {
     cluster.hosts[&id].blobs.damaged.is_empty() && cluster.hosts[&id].node.damaged_values().next().is_none()
+}
+
+pub(super) fn lost_keys(cluster: &TestCluster, id: u32) -> Vec<String> {
+    cluster.hosts[&id].node.lost_keys().map(ToString::to_string).collect()
 }
 
 fn epoch(cluster: &TestCluster) -> Epoch {
@@ -89,6 +93,38 @@ fn key_without_an_intact_copy_fails_alone_until_it_is_overwritten() {
         call(&mut cluster, a, put(KEYS[0], "new"));
         cluster.run_until(|cluster| replicas.iter().all(|id| is_repaired(cluster, *id)));
         assert_eq!(value(&call(&mut cluster, a, get(KEYS[0]))), "new");
+    }
+}
+
+#[test]
+fn value_is_repaired_although_its_neighbours_on_the_sources_are_damaged() {
+    for mode in MODES {
+        let (mut cluster, [a, b, c]) = cluster_with_keys(mode);
+        for id in [b, c] {
+            [KEYS[0], KEYS[2]].into_iter().for_each(|k| damage(&mut cluster, id, k));
+        }
+        damage(&mut cluster, a, KEYS[1]);
+        report(&mut cluster, a, KEYS[1]);
+        cluster.run_until(|cluster| is_repaired(cluster, a));
+    }
+}
+
+#[test]
+fn value_without_an_intact_copy_is_named_until_an_operator_gives_it_up() {
+    for mode in MODES {
+        let (mut cluster, replicas @ [a, ..]) = cluster_with_keys(mode);
+        for id in replicas {
+            damage(&mut cluster, id, KEYS[0]);
+            report(&mut cluster, id, KEYS[0]);
+        }
+        let expected = [r#"the keys from "{p64}a" up to "{p64}a" of partition 0 in group 0"#];
+        cluster.run_until(|cluster| replicas.iter().all(|id| lost_keys(cluster, *id) == expected));
+
+        replicas.into_iter().for_each(|id| cluster.handle(id, Input::GiveUpLostKeys));
+        cluster.run_until(|cluster| replicas.iter().all(|id| is_repaired(cluster, *id)));
+        assert_eq!(call(&mut cluster, a, get(KEYS[0])).outcome, Outcome::Missing, "{mode:?}");
+        assert_eq!(value(&call(&mut cluster, a, get(KEYS[1]))), KEYS[1]);
+        assert!(replicas.iter().all(|id| lost_keys(&cluster, *id).is_empty()), "{mode:?}");
     }
 }
 

@@ -109,7 +109,7 @@ impl Model {
             // Generated steps contain no chain updates: see `updates.rs`.
             Step::Settle { .. } => unreachable!("Settle steps are not generated"),
             // The model never loses rows.
-            Step::WriteOff(_) => StepOutcome::Written,
+            Step::WriteOff(_) | Step::Restore(_) => StepOutcome::Written,
             Step::Fact(fact) => {
                 self.0.insert(row_key(&fact.row()), RowValue::Bytes(fact.encode()));
                 StepOutcome::Written

@@ -46,6 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
         Just(Step::Abort),
         (node(), epoch()).prop_map(|(node, incarnation)| Step::Count { node, generation: incarnation }),
         node().prop_map(|node| Step::Out { node }),
+        node().prop_map(|node| Step::Renew { node }),
     ]
 }
 fn change() -> impl Strategy<Value = Change> {

@@ -60,7 +60,7 @@ impl AlarmKind {
         match self {
             Self::SpaceLow | Self::DiskFull => "free space or enlarge the disk; no restart is needed",
             Self::Damaged => {
-                "check the disk; data that has other replicas is rebuilt automatically; if that has not begun in ten minutes, restart this member"
+                "check the disk; data that has other replicas is restored automatically; if that has not begun in ten minutes, restart this member"
             }
             Self::WritingStopped => "check the disk and how it is mounted, then restart this node",
         }

@@ -278,7 +278,8 @@ impl State {
                             op @ (StoreOp::Read { .. }
                             | StoreOp::Scan { .. }
                             | StoreOp::ReadMetadata { .. }
-                            | StoreOp::ScanMetadata { .. }),
+                            | StoreOp::ScanMetadata { .. }
+                            | StoreOp::ScanSpan { .. }),
                     } => {
                         let outcome = self.rows[node].execute(op);
                         let synced = LogPosition(self.completed_stores[node]);

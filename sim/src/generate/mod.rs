@@ -19,6 +19,7 @@ mod clock_ahead;
 mod compound_faults;
 mod contention;
 mod damaged_moves;
+mod damaged_replicas;
 mod divergent_logs;
 mod faults;
 mod features;
@@ -407,6 +408,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions, needs_raft: bool) -> 
     }
     features.add_steps(options, &mut plan);
     chains::overfill_client_table(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 1));
+    damaged_replicas::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Service, 4));
     add_last_steps(options, &mut plan);
     plan
 }

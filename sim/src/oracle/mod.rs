@@ -25,7 +25,7 @@ mod service_level;
 mod steps;
 
 pub(crate) use chain_routing::ChainEvent;
-pub(crate) use observation::{NodeEvent, NodeView, Observation, RecordChange};
+pub(crate) use observation::{DamageExtent, NodeEvent, NodeView, Observation, RecordChange};
 pub use outcomes::availability::RequestCounts;
 pub(crate) use outcomes::chain_log::Sequenced;
 pub(crate) use outcomes::chain_model::{ChainRequest, Head};

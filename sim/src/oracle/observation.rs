@@ -186,7 +186,7 @@ pub(crate) enum Observation<'a> {
     RecordHeld { node: usize, key: usize, epoch: Epoch, record: &'a Record },
 
     /// Damage is about to be injected into a node's disk.
-    DiskDamaged { node: usize, is_wal_intact: bool },
+    DiskDamaged { node: usize, extent: DamageExtent },
     /// A logged write of a key has failed on unreadable rows. A replay may apply it, unless a flush comes first.
     WriteFailed { node: usize, key: usize },
     /// A node's record of a key has become unreadable.
@@ -339,4 +339,14 @@ impl<'a> Observation<'a> {
             _ => None,
         }
     }
+}
+
+/// What damage may cost a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DamageExtent {
+    /// Its hints, and the records that [`Observation::RecordDamaged`] names. It repairs rows in place.
+    NamedKeys,
+    /// Any row, but nothing in its WAL.
+    Tree,
+    Disk,
 }

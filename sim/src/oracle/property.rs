@@ -220,6 +220,8 @@ properties! {
     ExpiryKeepsUp "expiry-keeps-up" disks or NoLeftovers,
     /// A damaged value is repaired without a restart, and its chain member keeps the partition.
     ValueRepair "value-repair" disks or Liveness,
+    /// Lost rows are restored without an operator if an in-sync replica has them, however many replicas are damaged.
+    RangeRepair "range-repair" disks or Liveness,
     /// The stored index of a partition matches its data rows.
     IndexConsistency "index-consistency" disks or HonestSums,
 

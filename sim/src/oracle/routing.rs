@@ -1,5 +1,6 @@
 //! Dispatches each [`Observation`] to the oracles that need it.
 
+use super::DamageExtent;
 use super::outcomes::acked_writes::AckedWriteOracle;
 use super::outcomes::availability::AvailabilityOracle;
 use super::outcomes::election::ElectionOracle;
@@ -360,21 +361,26 @@ impl Oracles {
     /// Handles disk faults, restarts and node identity.
     fn dispatch_recovery(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
         match seen {
-            Observation::DiskDamaged { node, is_wal_intact } => {
+            Observation::DiskDamaged { node, extent } => {
                 let Self { acked_writes: ledger, moved, durable, .. } = self;
                 let replicas = keys.iter().enumerate().map(|(key, info)| match moved.get(&key) {
                     Some(moved) => &moved.replicas[..],
                     None => &info.replicas[..],
                 });
-                ledger.damaged(node, replicas, durable);
-                match is_wal_intact {
-                    true => self.wal_loss.on_rows_damaged(node),
-                    false => self.wal_loss.on_disk_damaged(node),
+                match extent {
+                    DamageExtent::NamedKeys => ledger.on_hints_damaged(node, replicas, durable),
+                    DamageExtent::Tree | DamageExtent::Disk => ledger.damaged(node, replicas, durable),
+                }
+                match extent {
+                    DamageExtent::NamedKeys | DamageExtent::Tree => self.wal_loss.on_rows_damaged(node),
+                    DamageExtent::Disk => self.wal_loss.on_disk_damaged(node),
                 }
                 self.copies.on_disk_damaged(node);
                 self.forget_single_copies(keys, node);
             }
             Observation::RecordDamaged { node, key } => {
+                let replicas = self.moved.get(&key).map_or(&keys[key].replicas[..], |moved| &moved.replicas);
+                self.acked_writes.on_key_damaged(node, key, replicas, &self.durable);
                 self.values.damaged(node, key);
                 self.durable.on_uncertain(node, key);
             }

@@ -1,14 +1,16 @@
-//! Unreadable rows: the host's report of them, and the moves that must end before it.
+//! Unreadable rows: the host's report of them, and the repairs and moves that a healed run waits for.
 
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
+use crate::oracle::Observation;
 use quorate_core::Input;
-use quorate_core::cluster::{ClusterState, ReplicaSlot, Stage};
+use quorate_core::cluster::{ClusterState, ClusterVersion, ReplicaSlot, Stage};
 use quorate_core::storage::store::Tree;
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::keyspace::Keyspace;
-use quorate_core::types::row::RowRange;
+use quorate_core::types::row::{Row, RowRange};
+use quorate_core::types::span::Span;
 
 impl Hosts {
     /// Returns whether a member has unreadable rows that its store has not reported as lost.
@@ -38,7 +40,47 @@ impl Hosts {
         let known = std::mem::replace(&mut running.reported_losses, tree.losses());
         let lost: Vec<_> = tree.lost().into_iter().filter(|rows| rows.number as usize >= known).collect();
         if !lost.is_empty() {
+            // A server flushes the loss before it reports it, so no replay meets the damage in an earlier record.
+            let applied = running.store.applied();
+            running.store.tree_mut().flushed(applied);
             self.feed_input(cx, node, Input::RowsLost(lost));
+        }
+    }
+
+    /// Returns a node and a partition whose repair the run waits for. Rows without an intact copy are given up first.
+    pub(super) fn awaited_range_repair(
+        &mut self,
+        cx: &mut Context,
+        cluster: &ClusterState,
+    ) -> Option<(usize, PartitionRef)> {
+        if !self.uses_elections()
+            || cluster.version() < ClusterVersion(4)
+            || !self.all.iter().any(|host| host.tree().is_damaged_anywhere())
+        {
+            return None;
+        }
+
+        (0..self.len()).for_each(|node| self.give_up_lost_keys(cx, cluster, node));
+        cluster.each_partition().find_map(|at| {
+            let is_damaged = |node: &usize| self.is_partition_incomplete(*node, RowRange::data(at.group, at.id));
+            let damaged = in_sync(cluster, at).find(is_damaged);
+            Some((damaged.filter(|_| in_sync(cluster, at).all(|node| !self.may_be_lost(node)))?, at))
+        })
+    }
+
+    /// Acts as the operator, if all the rows that a node names are damaged on every in-sync replica.
+    fn give_up_lost_keys(&mut self, cx: &mut Context, cluster: &ClusterState, node: usize) {
+        let Some(running) = self.all[node].running() else { return };
+        let has_no_copy = |span: &Span| {
+            let is_within = |row: &Row| row.range == span.range && span.contains(&row.key);
+            let mut trees = in_sync(cluster, PartitionRef::new(span.range.group, span.range.partition))
+                .map(|it| self.all[it].tree());
+            trees.all(|tree| tree.is_damaged_within(span) || tree.damaged_values().any(is_within))
+        };
+        let has_lost_rows = running.node.lost_keys().any(|span| self.all[node].tree().is_damaged_within(span));
+        if has_lost_rows && running.node.lost_keys().all(has_no_copy) {
+            cx.observe(Observation::DataLossAccepted { node });
+            self.feed_input(cx, node, Input::GiveUpLostKeys);
         }
     }
 
@@ -69,4 +111,9 @@ impl Hosts {
             impaired.node != target.node && cluster.region(replaced.node) == cluster.region(target.node)
         }
     }
+}
+
+fn in_sync(cluster: &ClusterState, at: PartitionRef) -> impl Iterator<Item = usize> {
+    let replicas = cluster.replicas(at.group, at.id).old_replicas();
+    replicas.filter(|slot| slot.counted).map(|slot| slot.node.0 as usize - 1)
 }

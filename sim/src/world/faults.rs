@@ -7,9 +7,10 @@ use super::machine::host::{PendingCrash, Process};
 use super::machine::hosts::Hosts;
 use crate::audit::ActiveFaults;
 use crate::exemption::Exemption;
-use crate::oracle::Observation;
+use crate::oracle::{DamageExtent, Observation};
 use bytes::Bytes;
 use quorate_core::Input;
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::storage::wal::{Disk, DiskError};
 use quorate_core::types::id::{GroupId, LogPosition, NodeId, PartitionId};
 use quorate_core::types::row::{Row, RowKind, RowRange};
@@ -313,7 +314,7 @@ fn arm_disk_fault(hosts: &mut Hosts, node: usize, fault: super::machine::disk::F
 
 /// Records that the disk of `node` may have lost data from now on.
 pub(super) fn mark_disk_damaged(cx: &mut Context, hosts: &mut Hosts, node: usize) {
-    cx.observe(Observation::DiskDamaged { node, is_wal_intact: false });
+    cx.observe(Observation::DiskDamaged { node, extent: DamageExtent::Disk });
     hosts.all[node].mark_disk_damaged();
 }
 
@@ -384,8 +385,16 @@ fn is_commit_marker(sector: &[u8]) -> bool {
 
 /// Makes a range of keys in a node's tree unreadable.
 fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more: usize) {
-    cx.observe(Observation::DiskDamaged { node, is_wal_intact: true });
-    hosts.all[node].mark_disk_damaged();
+    let host = &mut hosts.all[node];
+    let repairs_in_place = host.cluster().is_some_and(|cluster| cluster.version() >= ClusterVersion(4));
+    let extent = if repairs_in_place { DamageExtent::NamedKeys } else { DamageExtent::Tree };
+    cx.observe(Observation::DiskDamaged { node, extent });
+    host.mark_rows_damaged(repairs_in_place);
+    if first == Fault::NO_KEY as usize {
+        let after_data = RowRange { kind: RowKind::Expiry, group: GroupId(0), partition: PartitionId(0) };
+        host.tree_mut().damage(after_data.row(Bytes::new()), last_row());
+        return hosts.schedule_scrub(cx, node);
+    }
 
     let mut keys: Vec<(Row, usize)> = (0..cx.keys.len()).map(|key| (cx.keys[key].row(), key)).collect();
     keys.sort_unstable();
@@ -398,15 +407,17 @@ fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more
     let last = match from + more < keys.len() {
         true => range[range.len() - 1].0.clone(),
         // Hints and chain updates are stored after the data rows.
-        false => {
-            RowRange { kind: RowKind::Chain, group: GroupId(u8::MAX), partition: PartitionId(0) }.row(Bytes::new())
-        }
+        false => last_row(),
     };
     hosts.all[node].tree_mut().damage(first, last);
     hosts.schedule_scrub(cx, node);
-    for (_, key) in range {
+    for (_, key) in range.iter().filter(|(row, _)| hosts.all[node].tree().is_damaged(row)) {
         cx.observe(Observation::RecordDamaged { node, key: *key });
     }
+}
+
+fn last_row() -> Row {
+    RowRange { kind: RowKind::Chain, group: GroupId(u8::MAX), partition: PartitionId(0) }.row(Bytes::new())
 }
 
 fn index(node: NodeId) -> usize {

@@ -14,7 +14,8 @@ use quorate_core::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, Store
 use quorate_core::storage::store::Piece;
 use quorate_core::types::id::{Owner, PartitionRef, StoreToken};
 use quorate_core::types::non_empty::NonEmpty;
-use quorate_core::types::row::RowKind;
+use quorate_core::types::row::{RowKind, RowValue};
+use quorate_core::types::span::Span;
 use quorate_core::types::version::{Content, Record, Sibling, Summary, VersionedValue};
 use std::collections::VecDeque;
 
@@ -50,7 +51,7 @@ impl Hosts {
                 writes.extend(self.report_gc_step(cx, node, step));
                 writes.extend(written);
                 writes.extend(hint_and_drop_writes(cx, self.all[node].tree(), step));
-                writes.extend(written_off_keys(cx, self.all[node].tree(), step));
+                writes.extend(uncovered_keys(cx, self.all[node].tree(), step));
             }
         }
         let has_key_table = cx.has_oracles();
@@ -87,7 +88,8 @@ impl Hosts {
                     StoreOp::Read { .. }
                     | StoreOp::Scan { .. }
                     | StoreOp::ReadMetadata { .. }
-                    | StoreOp::ScanMetadata { .. },
+                    | StoreOp::ScanMetadata { .. }
+                    | StoreOp::ScanSpan { .. },
                     _,
                 ) => "reads rows".to_owned(),
             };
@@ -181,7 +183,8 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, KeyWrite)> {
         | Step::Fact(_)
         | Step::Purge { .. }
         | Step::Backfill(_)
-        | Step::WriteOff(_) => return None,
+        | Step::WriteOff(_)
+        | Step::Restore(_) => return None,
     };
     Some((key as u32, written))
 }
@@ -221,16 +224,23 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
     }
 }
 
-/// Returns the keys that a node writes off because it cannot read them, and the stale versions that take their place.
-fn written_off_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, KeyWrite)> {
-    let Step::WriteOff(off) = step else { return Vec::new() };
-    let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].partition.into()));
+/// Returns the lost keys that a step makes readable or deletes, and the stale versions that take their place.
+fn uncovered_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, KeyWrite)> {
+    let ends_loss = |info: &KeyInfo| match step {
+        Step::WriteOff(off) => off.partitions.contains(&info.partition.into()),
+        Step::Restore(restored) => restored.span.intersection(&Span::of_row(&info.row())).is_some(),
+        Step::Delete { row } => *row == info.row(),
+        _ => false,
+    };
+    if !tree.is_damaged_anywhere() {
+        return Vec::new();
+    }
 
-    let (mut writes, uncovered) = (Vec::new(), tree.uncovered_by(off));
-    for key in keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())) {
+    let (mut writes, mut remains) = (Vec::new(), tree.uncovered_by(step));
+    for key in (0..cx.keys.len()).filter(|key| ends_loss(&cx.keys[*key]) && tree.is_damaged(&cx.keys[*key].row())) {
+        let stale = remains.remove(&cx.keys[key].row()).flatten();
+        let stale = stale.and_then(RowValue::into_record).filter(|_| !cx.keys[key].is_chained());
         writes.push((key as u32, KeyWrite::ReplicaDropped));
-        let stale = uncovered.get(&cx.keys[key].row()).and_then(|value| value.record());
-        let stale = stale.filter(|_| !cx.keys[key].is_chained());
         writes.extend(stale.map(|record| (key as u32, KeyWrite::Merged(record.summary()))));
     }
     writes

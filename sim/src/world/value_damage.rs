@@ -5,7 +5,7 @@ use super::machine::hosts::Hosts;
 use super::service::ConfigService;
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
-use crate::oracle::{Observation, Property};
+use crate::oracle::{DamageExtent, Observation, Property};
 use quorate_core::Input;
 use quorate_core::types::id::{Key, PartitionRef};
 use quorate_core::types::row::Row;
@@ -36,7 +36,7 @@ impl Hosts {
         cx.mark_checked(Property::ValueRepair);
         if has_siblings {
             // A logged write that keeps the damaged sibling fails, and a replay then reports the row as lost.
-            cx.observe(Observation::DiskDamaged { node, is_wal_intact: true });
+            cx.observe(Observation::DiskDamaged { node, extent: DamageExtent::Tree });
             host.mark_disk_damaged();
         }
         host.tree_mut().damage_value(row);

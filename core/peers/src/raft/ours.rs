@@ -116,7 +116,8 @@ impl QuorateVoter {
                             op @ (StoreOp::Read { .. }
                             | StoreOp::Scan { .. }
                             | StoreOp::ReadMetadata { .. }
-                            | StoreOp::ScanMetadata { .. }),
+                            | StoreOp::ScanMetadata { .. }
+                            | StoreOp::ScanSpan { .. }),
                     } => {
                         let outcome = self.disk.execute(op);
                         let synced = LogPosition(self.disk.applied().0);

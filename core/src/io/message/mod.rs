@@ -20,6 +20,7 @@ pub(crate) mod kind;
 mod link;
 mod membership;
 mod overlap;
+pub mod range_repair;
 mod region;
 mod repair;
 mod replica;
@@ -39,6 +40,7 @@ pub use kind::Class;
 pub use link::{LinkKind, LinkMessage, QueueWait, Shipment};
 pub use membership::{MembershipKind, MembershipMessage};
 pub use overlap::{LinkId, OverlapKind, OverlapMessage};
+pub use range_repair::{RangeRepairKind, RangeRepairMessage};
 pub use region::{RegionalReply, RegionalReplyKind};
 pub use repair::{PartitionAtEpoch, RepairKind, RepairMessage, Root};
 pub use replica::{
@@ -115,6 +117,8 @@ protocols! {
     Overlap(OverlapMessage, OverlapKind),
     /// Values in transit, and full send queues: see [`LinkMessage`].
     Link(LinkMessage, LinkKind),
+    /// The repair of lost rows: see [`RangeRepairMessage`].
+    RangeRepair(RangeRepairMessage, RangeRepairKind),
 }
 
 impl Body {
@@ -122,6 +126,7 @@ impl Body {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Link(_)
+            | Self::RangeRepair(_)
             | Self::ReplicaReply(ReplicaReply::Deleted { .. })
             | Self::Region(RegionalReply::Deleted { .. })
             | Self::Forward(ForwardMessage::Remove { .. })

@@ -161,6 +161,8 @@ saved_node! {
         send_queues: state::health::send_queues::SendQueues = health.send_queues,
         penalties: state::health::penalties::Penalties = health.penalties,
         verdict: state::health::verdict::Verdict = health.verdict,
+        losses: state::losses::Losses = shared.losses,
+        range_repair: protocol::range_repair::RangeRepair = protocols.range_repair,
     }
     {
         let config = Config {
@@ -182,14 +184,14 @@ saved_node! {
                 lease, timers, rng, stores_issued, store_bytes_waiting, merkle, clearing, damaged_partitions,
                 next_expiry, to_self, lease_guard, recoveries, lease_renewals, restart, stream_windows,
                 unstored_chains, straggler_deadlines, damaged_values, last_request_at, value_waits,
-                needs_served_version, health,
+                needs_served_version, health, losses,
                 rebuilds: state::rebuilds::Rebuilds { screened, paid_at },
                 local_partitions: Default::default(),
             },
             protocols: Protocols {
                 identity, configuration, config_log, membership, coordinator, replica, hints, repair, rebuild,
                 cleanup, expiry, chain, data_loss, version_gate, prefix_check, join_contacts, scan_coordinator,
-                scan_replica, backfill, gc, streams, value_repair,
+                scan_replica, backfill, gc, streams, value_repair, range_repair,
             },
         };
         node.protocols.coordinator.partial_reads = partial_reads;
@@ -227,7 +229,8 @@ pub fn decode_recorded(bytes: &[u8]) -> Option<Node> {
 /// cannot name.
 pub fn awaited_token(node: &Node, number: u64) -> Option<StoreToken> {
     let super::Role::Initialized(node) = &node.role else { return None };
-    let Protocols { scan_replica, gc, streams, prefix_check, backfill, value_repair, .. } = &node.protocols;
+    let Protocols { scan_replica, gc, streams, prefix_check, backfill, value_repair, range_repair, .. } =
+        &node.protocols;
     let token = |owner| Some(StoreToken { owner, number });
     let awaited = [
         token(Owner::Scan).filter(|token| scan_replica.awaits(*token)),
@@ -238,6 +241,7 @@ pub fn awaited_token(node: &Node, number: u64) -> Option<StoreToken> {
         token(Owner::Backfill).filter(|token| backfill.awaits(*token)),
         token(Owner::ValueRepair).filter(|token| value_repair.awaits(*token)),
         token(Owner::ChainValueRepair).filter(|token| value_repair.awaits(*token)),
+        token(Owner::RangeRepair).filter(|token| range_repair.awaits(*token)),
     ];
     awaited.into_iter().flatten().next()
 }

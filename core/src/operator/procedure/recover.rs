@@ -32,7 +32,12 @@ impl Recovery {
         let members = || survey.members.iter();
         let out_of_sync = members().map(MemberReport::out_of_sync).sum();
         let is_healthy = |member: &MemberReport| member.is_serving() && member.is_up() && !member.is_lost;
-        if out_of_sync == 0 && members().all(is_healthy) && survey.is_majority(MemberReport::is_serving) {
+        let damaged = || members().filter(|member| member.node.as_ref().is_some_and(|node| !node.lost_keys.is_empty()));
+        if out_of_sync == 0
+            && damaged().next().is_none()
+            && members().all(is_healthy)
+            && survey.is_majority(MemberReport::is_serving)
+        {
             return Ok(Outcome::Done);
         }
         if self.is_majority_lost(poll, survivor) {
@@ -43,7 +48,10 @@ impl Recovery {
             poll.submit_to(&[survivor], Instruction::VoteAlone, poll.timeouts.detection)?;
         } else if survivor.is_serving() {
             let instructions = self.repairs(poll, out_of_sync).into_iter();
-            poll.repeat(instructions.map(|instruction| Order { to: self.survivor.clone(), instruction }).collect());
+            let orders = instructions.map(|instruction| Order { to: self.survivor.clone(), instruction });
+            let give_up =
+                |member: &MemberReport| Order { to: member.name.clone(), instruction: Instruction::GiveUpLostKeys };
+            poll.repeat(orders.chain(damaged().map(give_up)).collect());
         }
         let mut awaited = members().filter(|member| !member.is_lost && !asks_to_rejoin(member));
         let silent = awaited.find(|member| member.node.is_none() || !member.is_up());

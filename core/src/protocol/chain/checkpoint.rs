@@ -11,6 +11,7 @@ use crate::types::dedup::row_of;
 use crate::types::id::{Owner, PartitionRef};
 use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
+use crate::types::row::RowKind;
 use crate::types::time::Instant;
 use alloc::vec::Vec;
 
@@ -54,10 +55,10 @@ impl Chain {
         partition: PartitionRef,
         failed: Option<StoreError>,
     ) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         if failed == Some(StoreError::Corrupt) {
-            return self.mark_damaged(cx, partition);
+            self.on_log_corrupt(cx, partition);
         }
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let Some(checkpoint) = link.pending_checkpoint.take() else { return };
         link.applied_at = cx.instant();
         if failed.is_none() {
@@ -76,7 +77,10 @@ impl Chain {
 /// rows in a WAL record that holds `other_bytes`. Returns `None` if there are none or a checkpoint is already being written.
 pub(super) fn apply_steps(cx: &Context<'_>, link: &mut Link, other_bytes: usize) -> Option<Vec<Step>> {
     let (from, mut up_to) = (link.checkpoint.settled, link.committed);
+    let partition = PartitionRef::new(link.chain.group, link.chain.partition);
     if up_to == from
+        || cx.shared.losses.paused.contains(&partition)
+        || cx.shared.damaged_partitions.contains_key(&partition) && cx.shared.losses.has_lost(RowKind::Chain, partition)
         || link.pending_checkpoint.is_some()
         || !matches!(link.stage, LinkState::Open | LinkState::Joining(_))
     {
@@ -98,7 +102,7 @@ pub(super) fn apply_steps(cx: &Context<'_>, link: &mut Link, other_bytes: usize)
 }
 
 /// Returns an upper bound on the size in the WAL of a step that writes one row.
-pub(super) fn step_bytes(step: &Step) -> usize {
+pub(crate) fn step_bytes(step: &Step) -> usize {
     STEP_OVERHEAD_BYTES
         + match step {
             Step::Merge { row, record } => row.key.len() + record.encoded_bytes(),

@@ -129,7 +129,7 @@ impl Chain {
             return link.is_join_durable().then_some(ClusterStep::UseNew);
         }
         if link.failing_since.is_some_and(|since| now >= since + timeout || is_full(cx))
-            || cx.shared.damaged_partitions.contains_key(&partition)
+            || cx.shared.must_rebuild(partition)
             || has_wrong_head_clock(cx, partition, link)
             || link.is_head_behind(me)
         {

@@ -160,7 +160,8 @@ impl Chain {
     ) {
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
-            StoreOutcome::Failed { .. } => return self.mark_damaged(cx, partition),
+            // The joiner asks again.
+            StoreOutcome::Failed { .. } => return self.on_corrupt_rows(cx, partition),
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
 

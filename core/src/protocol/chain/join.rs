@@ -28,7 +28,7 @@ use crate::types::dedup::CLIENT_KEY_BYTES;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef};
 use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
-use crate::types::row::{Row, RowValue};
+use crate::types::row::{Row, RowKind, RowValue};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Record;
 use alloc::collections::BTreeSet;
@@ -146,9 +146,7 @@ impl Chain {
             sometimes!(cx, "joining: a partition moves back before its old copy is deleted");
             return;
         }
-        if cx.shared.damaged_partitions.contains_key(&partition)
-            && self.links[&partition].members.serving != [cx.shared.me]
-        {
+        if cx.shared.must_rebuild(partition) && !self.links[&partition].is_alone(cx.shared.me) {
             // The other members exclude this damaged copy and then stream the whole partition to it.
             sometimes!(cx, "joining: a chain replica has lost rows");
             return;
@@ -269,6 +267,7 @@ impl Chain {
     pub(super) fn start_serving(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         (link.stage, link.failing_since) = (LinkState::Open, None);
+        cx.shared.losses.unusable.remove(&partition);
         // These are not in the expiry index yet.
         if let Some(expires_at) = link.newest_updates().filter_map(Update::expires_at).min() {
             super::expiry::schedule_sweep(cx, partition, expires_at);
@@ -424,12 +423,15 @@ impl Chain {
         let is_withdrawing = self.withdraw_rejected(cx, partition);
         let link = self.links.get_mut(&partition).expect("the link exists");
         let chain = link.chain;
-        let serves = link.members.serving.contains(&cx.shared.me);
+        // A write that is still in flight could be missed by the load.
+        let can_reload = !link.members.serving.contains(&cx.shared.me)
+            || link.is_alone(cx.shared.me)
+                && !cx.shared.losses.has_lost(RowKind::Chain, partition)
+                && !self.in_flight.values().any(|(instance, _)| instance.partition == partition);
         match &mut link.stage {
-            // A member that is not serving is never excluded, so it retries itself. Its disk may have been full only
-            // briefly.
+            // A joiner and the last member are never excluded, so they retry themselves. The fault may have ended.
             LinkState::Damaged
-                if !serves
+                if can_reload
                     && link.failing_since.is_none_or(|since| now >= since + cx.shared.config.election_timeout) =>
             {
                 self.reload(partition, now);

@@ -209,6 +209,11 @@ impl Link {
         self.updates.last_key_value().map_or(self.checkpoint.settled, |(sequence, _)| *sequence)
     }
 
+    /// Returns whether `me` is the chain's only serving member.
+    pub(super) fn is_alone(&self, me: NodeId) -> bool {
+        self.members.serving == [me]
+    }
+
     /// Returns whether the replica takes updates from its predecessor.
     pub(super) fn accepts_updates(&self) -> bool {
         match &self.stage {

@@ -23,6 +23,7 @@
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
 //! | read_errors | transient read errors and damaged values |
+//! | lost_log | a member's part in the repair of lost rows |
 //! | scan | a member's part in a quorum scan |
 //! | requests | requests from this node's clients |
 //! | relay | requests across a cut link |
@@ -66,6 +67,7 @@ mod head;
 mod inquiries;
 mod join;
 mod link;
+mod lost_log;
 mod members_min;
 mod overlap;
 mod overload;
@@ -96,8 +98,10 @@ use crate::types::id::{Key, NodeId, PartitionRef, RequestId, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+pub(crate) use checkpoint::step_bytes;
 use fetch::Page;
 use link::{Link, LinkState, WriteRequest};
+pub(crate) use lost_log::LogSource;
 use probes::{Contact, PROBE_ROUND};
 use read_queue::ReadRequest;
 use requests::ChainRequest;
@@ -409,8 +413,10 @@ impl Chain {
             StorePurpose::Open => self.on_opened(cx, partition, outcome),
             StorePurpose::Clear { from } => self.on_cleared(cx, partition, from, outcome),
             StorePurpose::Update { at, has_checkpoint } => {
-                if has_checkpoint || failed == Some(StoreError::Corrupt) {
+                if has_checkpoint {
                     self.on_checkpoint_written(cx, partition, failed);
+                } else if failed == Some(StoreError::Corrupt) {
+                    self.on_log_corrupt(cx, partition);
                 }
                 self.on_written(cx, partition, at, failed.is_none());
             }
@@ -437,20 +443,28 @@ impl Chain {
         self.schedule_check_if_needed(cx);
     }
 
-    /// Gives up the local copies of these partitions. The last member of a chain keeps serving the rows that it has.
-    pub(crate) fn on_rows_lost(&mut self, cx: &mut Context<'_>, partitions: &[PartitionRef]) {
-        for &partition in partitions {
-            if self.links.get(&partition).is_some_and(|link| link.members.serving != [cx.shared.me]) {
-                self.mark_damaged(cx, partition);
-            }
+    /// Handles an operation that has failed on corrupt rows. The member waits for their repair, if it can expect one.
+    fn on_corrupt_rows(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        if !cx.expects_repair(partition) {
+            self.mark_damaged(cx, partition);
         }
-        self.schedule_check_if_needed(cx);
+    }
+
+    /// Like [`Self::on_corrupt_rows`], for a write to the update log. Only an open link has all of that in memory.
+    fn on_log_corrupt(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        match self.has_log_in_memory(partition) {
+            true => self.on_corrupt_rows(cx, partition),
+            false => self.mark_damaged(cx, partition),
+        }
     }
 
     /// Stops serving a partition after a read found corrupt data. Its updates and data rows may be lost.
     fn mark_damaged(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         sometimes!(cx, "chain: a member gives up its damaged copy");
+        if cx.shared.damaged_partitions.contains_key(&partition) {
+            cx.shared.losses.unusable.insert(partition);
+        }
         // A new instance id makes the storage operations still in flight obsolete.
         self.last_instance += 1;
         (link.instance, link.stage) = (self.last_instance, LinkState::Damaged);

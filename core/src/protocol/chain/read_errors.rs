@@ -1,7 +1,7 @@
 //! Read errors on a chain member: each read is repeated, by the member or by the node that asked for it.
 //!
-//! A damaged value affects only its key, until `protocol/value_repair.rs` has replaced it. Only a row whose metadata is
-//! corrupt too makes the member give up its copy.
+//! A damaged value affects only its key, until `protocol/value_repair.rs` has replaced it. So does a row whose metadata is
+//! corrupt too, unless no range repair can be expected. The member then leaves the chain.
 //!
 //! A transient error, as from a lack of file descriptors, says nothing about the rows. A member that took its copy for damaged
 //! would wait to be excluded, which the last member of a chain cannot be. A member whose own retries keep failing is
@@ -29,7 +29,7 @@ impl Chain {
 
     pub(super) fn on_damage_checked(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         if stored_state(cx, partition, outcome).is_err() {
-            self.mark_damaged(cx, partition);
+            self.on_corrupt_rows(cx, partition);
         }
     }
 

@@ -51,7 +51,7 @@ impl Chain {
         let batch =
             round_robin_ranges(self.last_rejoin_partition).into_iter().flat_map(|range| self.excluded.range(range));
         let batch = batch
-            .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
+            .filter(|partition| !cx.shared.must_rebuild(**partition))
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
             .filter(|partition| !is_slow || needs_slow_member(cx, **partition))
             .filter(|partition| !is_kept_out_by_link(cx, **partition, cx.shared.me))

@@ -8,7 +8,7 @@ use crate::io::effect::HintNotice;
 use crate::io::storage_op::{Fact, HintBacklog, HintTarget, Step, WrittenOff};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::{NodeId, Owner};
+use crate::types::id::{GroupId, NodeId, Owner, PartitionId};
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Hlc;
@@ -34,11 +34,18 @@ impl Hints {
     /// Some hints may be lost, so the backlogs overflow. Others may return although they were delivered long ago. No
     /// backlog counts those, so nothing else would delete them.
     pub(crate) fn on_write_off(&mut self, cx: &Context<'_>, written_off: &WrittenOff) -> Vec<Step> {
+        // The hints of a repaired replica name restored records, and stay unless they are damaged themselves.
+        let is_affected = |partition: &(GroupId, PartitionId)| {
+            let has_lost = |kind| cx.shared.losses.has_lost(kind, (*partition).into());
+            cx.shared.must_rebuild((*partition).into()) || has_lost(RowKind::Hint) || has_lost(RowKind::Missed)
+        };
+        let partitions: Vec<_> = written_off.partitions.iter().copied().filter(is_affected).collect();
+
         let mut steps = Vec::new();
         let mut standing_in = BTreeSet::new();
         for (&target, backlog) in &mut self.backlogs {
             let partition = (target.group, target.partition);
-            if written_off.partitions.contains(&partition) {
+            if partitions.contains(&partition) {
                 backlog.everything = true;
                 standing_in.extend(backlog.stands_in.then_some(partition));
                 steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
@@ -46,7 +53,7 @@ impl Hints {
             }
         }
 
-        for &(group, partition) in &written_off.partitions {
+        for (group, partition) in partitions {
             let delete_all = |kind| Step::DeleteRange {
                 range: RowRange { kind, group, partition },
                 after: None,

@@ -95,6 +95,7 @@ impl Identity {
                 | Body::Repair(_)
                 | Body::ConfigLog(_)
                 | Body::Chain(_)
+                | Body::RangeRepair(_)
                 | Body::Link(LinkMessage::Queues { .. })
                 | Body::Scan(_)
                 | Body::Gc(_)

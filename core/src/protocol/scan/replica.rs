@@ -7,8 +7,9 @@
 use super::{chunk_bytes, has_capacity};
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, ConfigurationMessage};
-use crate::io::storage_op::{StoreOp, StoreOutcome};
+use crate::io::storage_op::{StoreError, StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
+use crate::protocol::value_repair::ValueRepair;
 use crate::state::context::Context;
 use crate::types::config::Config;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
@@ -108,10 +109,17 @@ impl ScanReplica {
         }
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
+            StoreOutcome::Found { value } => {
+                (Vec::from_iter(value.map(|it| (request.selection.prefix.clone(), it))), None)
+            }
+            // The repair learns that this replica has no copy.
+            StoreOutcome::Failed { error: StoreError::Corrupt } if ValueRepair::is_own_request(request.id) => {
+                (Vec::new(), None)
+            }
             StoreOutcome::Failed { .. } => {
                 return send_reply(cx, from, request.id, RowsReply::Refused(request.of.epoch));
             }
-            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
+            StoreOutcome::Applied { .. } => unreachable!("a read returns rows or fails"),
         };
         let reply = match select(&request.selection, (rows, resume), unapplied, &cx.shared.config.limits) {
             Some(rows) => RowsReply::Rows(request.of.epoch, rows),
@@ -140,7 +148,10 @@ fn store_op(request: &RowsRequest, limits: &Limits) -> StoreOp {
     let after = after.clone().map(Key::into_bytes).max(key_before(prefix));
     let range = RowRange::data(request.of.group, request.of.partition);
     let bytes_max = chunk_bytes(limits, *limit).max(1) as u32;
-    if *has_values {
+    if ValueRepair::is_own_request(request.id) {
+        // A scan would fail on a damaged neighbour.
+        StoreOp::Read { row: range.row(prefix.clone()) }
+    } else if *has_values {
         StoreOp::Scan { range, after, bytes_max }
     } else {
         StoreOp::ScanMetadata { range, after, bytes_max }
@@ -159,7 +170,7 @@ fn admits(cx: &mut Context<'_>, from: NodeId, request: &RowsRequest) -> bool {
     } else if epoch < cluster.partition_epoch(group, partition) {
         Body::Configuration(ConfigurationMessage::Newer { config: cluster.config_of(group, partition) })
     } else if cluster.replicas(group, partition).replica_on(cx.shared.me).is_none()
-        || cx.shared.damaged_partitions.contains_key(&PartitionRef::new(group, partition))
+        || cx.shared.must_rebuild(PartitionRef::new(group, partition))
         || cx.shared.clearing == Some(PartitionRef::new(group, partition))
     {
         Body::Scan(ScanMessage::Reply(request.id, RowsReply::Refused(epoch)))

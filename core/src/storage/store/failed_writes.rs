@@ -55,7 +55,12 @@ impl FailedWrites {
                     // Reads still see the rows that a replay would delete.
                     self.request_flush(at);
                 }
-                Step::Put { .. } | Step::Delete { .. } | Step::Fact(_) | Step::WriteOff(_) | Step::Backfill(_) => {}
+                Step::Put { .. }
+                | Step::Delete { .. }
+                | Step::Fact(_)
+                | Step::WriteOff(_)
+                | Step::Backfill(_)
+                | Step::Restore(_) => {}
             }
             self.ranges.insert((range, refused), at);
         }
@@ -74,6 +79,7 @@ impl FailedWrites {
             | Step::Settle { .. }
             | Step::Fact(_)
             | Step::WriteOff(_)
+            | Step::Restore(_)
             | Step::Purge { .. }
             | Step::Backfill(_) => refuses(step.range(), Refused::All),
         };

@@ -8,7 +8,7 @@ use super::index::{
 };
 use super::tree::{Piece, Tree, TreeBatch};
 use crate::cluster::ClusterState;
-use crate::io::storage_op::{DurableState, LostRows, StoreError, WrittenOff};
+use crate::io::storage_op::{DurableState, LostRows, Restored, StoreError, WrittenOff};
 use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::partition_map::PartitionMap;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
@@ -170,5 +170,13 @@ impl<T: Tree> Tree for CachedTree<T> {
     fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
         written_off.partitions.iter().for_each(|&partition| self.forget(index_range(partition.into())));
         self.inner.write_off(written_off, at)
+    }
+
+    fn begin_restore(&mut self, restored: &Restored) {
+        self.inner.begin_restore(restored);
+    }
+
+    fn end_restore(&mut self, at: Option<LogPosition>) -> Result<(), StoreError> {
+        self.inner.end_restore(at)
     }
 }

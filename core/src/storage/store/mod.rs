@@ -348,10 +348,14 @@ impl<T: Tree> Store<T> {
         for _ in 0..count {
             let &PendingOperation { token, ref steps, position } = &self.waiting[0];
             step::write_off(&mut self.tree, &mut changes, steps, [before, position]).map_err(|_| Stopped)?;
+            let is_restore = step::begin_restore(&mut self.tree, &mut changes, steps, before).map_err(|_| Stopped)?;
             let result = match self.failed.conflicts_with(steps) {
                 true => Err(StoreError::Corrupt),
                 false => step::apply(&self.tree, &mut changes, steps),
             };
+            if is_restore {
+                self.tree.end_restore(result.is_ok().then_some(position)).map_err(|_| Stopped)?;
+            }
             let outcome = match result {
                 Ok(done) => StoreOutcome::Applied { done, at: position },
                 Err(error @ StoreError::Corrupt) => {
@@ -503,7 +507,8 @@ fn needs_space(step: &Step) -> bool {
         | Step::Expire { .. }
         | Step::Settle { .. }
         | Step::Fact(_)
-        | Step::WriteOff(_) => false,
+        | Step::WriteOff(_)
+        | Step::Restore(_) => false,
     }
 }
 
@@ -520,17 +525,16 @@ pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
     }
 
     let mut changes = Changes::default();
-    if let Err(error) = step::write_off(tree, &mut changes, steps, [applied, at]) {
-        return StoreOutcome::Failed { error };
-    }
-    let outcome = match step::apply(tree, &mut changes, steps) {
-        Ok(done) => StoreOutcome::Applied { done, at },
-        Err(error) => StoreOutcome::Failed { error },
+    let mut run = || {
+        step::write_off(tree, &mut changes, steps, [applied, at])?;
+        let is_restore = step::begin_restore(tree, &mut changes, steps, applied)?;
+        let result = step::apply(tree, &mut changes, steps);
+        if is_restore {
+            tree.end_restore(result.is_ok().then_some(at))?;
+        }
+        tree.apply(changes.take(at)).and(result)
     };
-    match tree.apply(changes.take(at)) {
-        Ok(()) => outcome,
-        Err(error) => StoreOutcome::Failed { error },
-    }
+    run().map_or_else(|error| StoreOutcome::Failed { error }, |done| StoreOutcome::Applied { done, at })
 }
 
 /// Executes a read or a scan on a tree that has reached position `at`.
@@ -546,6 +550,9 @@ fn read<T: Tree + ?Sized>(tree: &T, op: &StoreOp, at: LogPosition) -> StoreOutco
         }
         StoreOp::ScanMetadata { range, after, bytes_max } => {
             tree.scan_metadata(*range, after.as_ref(), SCAN_BYTES_MAX.min(*bytes_max)).map(scanned)
+        }
+        StoreOp::ScanSpan { span, rows, bytes_max } => {
+            tree.scan_span(span, *rows, SCAN_BYTES_MAX.min(*bytes_max)).map(scanned)
         }
         StoreOp::Apply { .. } => unreachable!("the caller executes writes"),
     };

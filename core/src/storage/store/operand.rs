@@ -13,6 +13,7 @@
 //!          8 | range | by u64 | bytes_max u32                expire
 //!          9 | range | after u64 | up_to u64                 settle
 //!          10 | length u32 | a `WrittenOff`, postcard        write off
+//!          11 | length u32 | a `Restored`, postcard          restore
 //! row      range | key
 //! range    kind u8 | group u16 | partition u16, big-endian
 //! key      length u16 | bytes
@@ -47,6 +48,7 @@ const MINT_ALONE: u8 = 7;
 const EXPIRE: u8 = 8;
 const SETTLE: u8 = 9;
 const WRITE_OFF: u8 = 10;
+const RESTORE: u8 = 11;
 
 /// Appends an operation to the log.
 ///
@@ -77,12 +79,17 @@ fn label(steps: &NonEmpty<Step>) -> Label {
             Step::Purge { row, .. } => assert!(row.range.kind == RowKind::Data, "only data rows are purged"),
             Step::Expire { range, .. } => assert!(range.kind == RowKind::Data, "only data rows expire"),
             Step::Settle { range, .. } => assert!(range.kind == RowKind::Chain, "only chain rows hold updates"),
-            Step::Delete { .. } | Step::DeleteRange { .. } | Step::Fact(_) | Step::WriteOff(_) | Step::Backfill(_) => {}
+            Step::Delete { .. }
+            | Step::DeleteRange { .. }
+            | Step::Fact(_)
+            | Step::WriteOff(_)
+            | Step::Backfill(_)
+            | Step::Restore(_) => {}
         }
     }
     assert!(
-        !steps.more.iter().any(|step| matches!(step, Step::WriteOff(_))),
-        "a write-off must be the first step, so that the other steps can read the remaining rows"
+        !steps.more.iter().any(|step| matches!(step, Step::WriteOff(_) | Step::Restore(_))),
+        "a write-off or a restore must be the first step, so that the other steps can read the remaining rows"
     );
     for range in steps.more.iter().map(Step::range) {
         if range.kind.is_own() {
@@ -161,6 +168,12 @@ fn encode<'a>(step: &'a Step, out: &mut BytesMut) -> Option<Cow<'a, Bytes>> {
             out.put_u32_le(written_off.len() as u32);
             tail = Some(Cow::Owned(written_off.into()));
         }
+        Step::Restore(restored) => {
+            let restored = crate::types::codec::encode(restored);
+            out.put_u8(RESTORE);
+            out.put_u32_le(restored.len() as u32);
+            tail = Some(Cow::Owned(restored));
+        }
     }
     tail
 }
@@ -227,6 +240,7 @@ fn decode_step(bytes: &mut Bytes) -> Option<Step> {
         }
         FACT => Step::Fact(Box::new(Fact::decode(&take_value(bytes)?)?)),
         WRITE_OFF => Step::WriteOff(Box::new(postcard::from_bytes(&take_value(bytes)?).ok()?)),
+        RESTORE => Step::Restore(Box::new(postcard::from_bytes(&take_value(bytes)?).ok()?)),
         _ => return None,
     })
 }
@@ -257,8 +271,9 @@ fn take(bytes: &mut Bytes, length: usize) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::storage_op::WrittenOff;
+    use crate::io::storage_op::{Restored, WrittenOff};
     use crate::types::id::{Boot, GroupId, PartitionId};
+    use crate::types::span::Span;
     use crate::types::version::{Content, Summary, Version};
     use alloc::vec;
 
@@ -301,7 +316,12 @@ mod tests {
                 partitions: vec![(GroupId(1), PartitionId(2))],
                 is_all: true,
             })),
+            restore(),
         ]
+    }
+    fn restore() -> Step {
+        let span = Span { range: range_of_kind(RowKind::Data), from: "a".into(), to: Some("b".into()) };
+        Step::Restore(Box::new(Restored { up_to: 300, span }))
     }
     fn bytes_of(steps: &NonEmpty<Step>) -> Bytes {
         let mut payload = Payload::default();
@@ -356,5 +376,10 @@ mod tests {
             ("backfill_chain", Step::Backfill(Backfill { partition: PARTITION, seed: None, bytes_max: 1 << 20 })),
         ];
         assert_golden("step", steps.map(|(name, step)| (name, bytes_of(&NonEmpty::one(step)))));
+    }
+
+    #[test]
+    fn restore_step_has_golden_bytes() {
+        crate::tests::assert_golden("restore", [("step", bytes_of(&NonEmpty::one(restore())))]);
     }
 }

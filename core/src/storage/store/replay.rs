@@ -75,6 +75,13 @@ impl<T: Tree> Replay<T> {
             step::write_off(&mut self.tree, &mut self.changes, steps, [self.applied, position])?;
             self.losses.on_written_off(written_off, self.tree.lost());
         }
+        if let Step::Restore(restored) = &steps.first {
+            // The rows become readable even if a step fails, because later records may rely on that.
+            self.record_losses()?;
+            step::begin_restore(&mut self.tree, &mut self.changes, steps, self.applied)?;
+            self.tree.end_restore(Some(position))?;
+            self.losses.on_restored(restored, self.tree.lost());
+        }
 
         let result = match steps.iter().any(|step| self.is_deletion_unknown(step)) {
             true => Err(StoreError::Corrupt),

@@ -4,7 +4,7 @@
 //! is a read that fails on rows that were lost already. Its record has probably failed the first time too, and a later
 //! write-off in the log shows that the replica was rebuilt since. Such a loss waits for the end of the replay.
 
-use crate::io::storage_op::{LostRows, WrittenOff};
+use crate::io::storage_op::{LostRows, Restored, WrittenOff};
 use crate::types::limits::{Limit, Limits};
 use crate::types::row::{Row, RowKind, RowRange};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -75,6 +75,13 @@ impl ReplayLosses {
             let is_listed = written_off.is_all || written_off.partitions.contains(&(range.group, range.partition));
             !is_listed || *number > written_off.up_to
         });
+        self.known = known;
+    }
+
+    /// Like [`Self::on_written_off`], for the losses within a span.
+    pub(super) fn on_restored(&mut self, Restored { up_to, span }: &Restored, known: Vec<LostRows>) {
+        let is_within = |row: &Row| row.range == span.range && span.contains(&row.key);
+        self.explained.retain(|(first, last), number| !is_within(first) || !is_within(last) || *number > *up_to);
         self.known = known;
     }
 

@@ -39,6 +39,9 @@ pub(super) struct Changes {
     pub(super) hash_updates: Option<Vec<HashUpdate>>,
     /// The records that could not be read. Set only within [`apply_readable`].
     unreadable: Option<Vec<Row>>,
+    /// Whether a chain update is applied although its data row is unreadable. Replay first tries without that, because it
+    /// must know whether its rows differ from those of the first execution.
+    settles_unreadable_rows: bool,
     pub(super) limits: Limits,
     reached: Reached,
 }
@@ -75,7 +78,7 @@ impl Changes {
         limits: &Limits,
         mut operations: impl ExactSizeIterator<Item = &'a NonEmpty<Step>>,
     ) -> Self {
-        let mut changes = Self::with_seed(seed, limits);
+        let mut changes = Self { settles_unreadable_rows: true, ..Self::with_seed(seed, limits) };
         let count = operations.len();
 
         // A single merge is never rolled back, and neither reads the hashes of a complete index nor changes its header.
@@ -348,6 +351,11 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: &Step) ->
         }
         // Handled between two batches: see `write_off`.
         Step::WriteOff(_) => Ok(StepOutcome::Written),
+        // The index describes the lost rows, and not their remains. See `begin_restore` for the rest.
+        Step::Restore(restored) => {
+            changes.discard_index(restored.span.range);
+            Ok(StepOutcome::Written)
+        }
     }
 }
 
@@ -379,6 +387,24 @@ pub(super) fn write_off<T: Tree + ?Sized>(
     // An earlier batch may have written a header at the same position, and a tree need not order those two writes.
     discard_indexes(changes);
     tree.write_off(written_off, at)
+}
+
+/// If the operation restores lost rows, makes their remains readable and returns true. The caller must then end that with
+/// [`Tree::end_restore`]. Like [`write_off`], it first flushes the buffer.
+pub(super) fn begin_restore<T: Tree + ?Sized>(
+    tree: &mut T,
+    changes: &mut Changes,
+    steps: &NonEmpty<Step>,
+    before: LogPosition,
+) -> Result<bool, StoreError> {
+    let Step::Restore(restored) = &steps.first else { return Ok(false) };
+    let batch = changes.take(before);
+    if !batch.rows.is_empty() {
+        tree.apply(batch)?;
+    }
+
+    tree.begin_restore(restored);
+    Ok(true)
 }
 
 fn expire<T: Tree + ?Sized>(
@@ -431,7 +457,7 @@ fn expire<T: Tree + ?Sized>(
     Ok(StepOutcome::Expired { records, next })
 }
 
-/// Applies chain updates to the data rows in order. If any row is unreadable, none of the updates is applied.
+/// Applies chain updates to the data rows in order. If an update is unreadable, none of them is applied.
 fn apply_chain_updates<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
@@ -455,7 +481,9 @@ fn apply_chain_updates<T: Tree + ?Sized>(
         let update = Update::decode(&bytes).ok_or(StoreError::Corrupt)?;
         if let Some(record) = update.record() {
             match merge(tree, changes, data.row(update.key.bytes().clone()), record) {
-                Err(StoreError::Corrupt) if changes.unreadable.is_some() => overwrite(tree, changes, range, &update)?,
+                Err(StoreError::Corrupt) if changes.settles_unreadable_rows || changes.unreadable.is_some() => {
+                    overwrite(tree, changes, range, &update)?
+                }
                 merged => drop(merged?),
             }
         }
@@ -481,7 +509,7 @@ fn settled_position<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, range: Ro
 }
 
 /// Restores a data row that has just proved unreadable from a chain update. The update is newer than the row, or else
-/// the row is ahead of the checkpoint, and a later update restores it.
+/// the row is ahead of the checkpoint, and a later update restores it. A lost row stays lost: its repair brings the update.
 fn overwrite<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,

@@ -1,9 +1,10 @@
 //! The interface between a store and the sorted tree that its log is applied to.
 
 use super::index::HashUpdate;
-use crate::io::storage_op::{LostRows, StoreError, WrittenOff};
+use crate::io::storage_op::{LostRows, Restored, SpanRows, StoreError, WrittenOff};
 use crate::types::id::{LogPosition, PartitionRef};
-use crate::types::row::{Row, RowRange, RowValue};
+use crate::types::row::{Row, RowRange, RowValue, key_before};
+use crate::types::span::Span;
 use crate::types::version::{Record, Version};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -41,6 +42,21 @@ pub trait Tree {
     /// As for [`Tree::get_metadata`].
     fn scan_metadata(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         self.scan(range, after, bytes_max)
+    }
+
+    /// Executes a [`crate::io::storage_op::StoreOp::ScanSpan`]. A tree that can lose rows needs its own version.
+    ///
+    /// # Errors
+    /// As for [`Tree::scan_metadata`].
+    fn scan_span(&self, span: &Span, rows: SpanRows, bytes_max: u32) -> Result<Piece, StoreError> {
+        let mut piece = self.scan_metadata(span.range, key_before(&span.from).as_ref(), bytes_max)?;
+        while let Some(after) = piece.resume.take_if(|last| *last < span.from) {
+            piece = self.scan_metadata(span.range, Some(&after), bytes_max)?;
+        }
+
+        piece.rows.retain(|(key, _)| span.contains(key) && rows != SpanRows::Remains);
+        piece.resume.take_if(|last| !span.contains(last));
+        Ok(piece)
     }
 
     /// Applies one batch atomically: after a crash, either all of it is present or none.
@@ -114,6 +130,20 @@ pub trait Tree {
     /// As for [`Tree::apply`].
     fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
         let _ = (written_off, at);
+        Ok(())
+    }
+
+    /// Lets the store read the remains of these lost rows, until it calls [`Tree::end_restore`].
+    fn begin_restore(&mut self, restored: &Restored) {
+        let _ = restored;
+    }
+
+    /// Keeps those rows readable from position `at` on, as [`Tree::write_off`] does. With `None`, rejects them again.
+    ///
+    /// # Errors
+    /// As for [`Tree::apply`].
+    fn end_restore(&mut self, at: Option<LogPosition>) -> Result<(), StoreError> {
+        let _ = at;
         Ok(())
     }
 }

@@ -161,6 +161,8 @@ pub struct NodeDetails {
     /// Whether its disk is much slower than others, or all its links are slow.
     #[serde(rename = "slow")]
     pub is_slow: bool,
+    /// The first ranges of keys that it has lost, and that no other replica can read either.
+    pub lost_keys: Vec<String>,
     /// The settings that should be equal on all members.
     pub settings: BTreeMap<String, String>,
     pub keys: u64,

@@ -268,7 +268,8 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
     let mut checks = status.checks().to_vec();
     if query.contains_key("synced") {
         let cluster = status.cluster();
-        checks.push(("replicas-in-sync", cluster.replicas_out_of_sync(cluster.members()[cluster.me()].id) == 0));
+        let is_in_sync = cluster.replicas_out_of_sync(cluster.members()[cluster.me()].id) == 0;
+        checks.push(("replicas-in-sync", is_in_sync && !status.metrics.maintenance().is_restoring_rows()));
     }
     let is_ready = checks.iter().all(|(_, passed)| *passed);
     let health = status.metrics.health();

@@ -233,6 +233,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         is_bootstrapping: !health.awaited.is_empty(),
         is_disk_broken: limits.broken_disks.contains(&me),
         is_slow: limits.is_degraded(me),
+        lost_keys: maintenance.lost_keys.clone(),
         settings,
         keys: unsigned(metrics.keys.get()),
         data_bytes: unsigned(metrics.tree_bytes.get() + metrics.wal_kept_bytes.get()),

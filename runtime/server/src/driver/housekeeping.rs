@@ -17,6 +17,8 @@ use crate::peer::{PeerCounters, PeerState, SILENT_AFTER};
 use crate::view::NodeStats;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The status names no more ranges of lost keys.
+const NAMED_RANGES_MAX: usize = 8;
 
 impl Driver {
     /// Sends a heartbeat to every peer and reports the peers whose heartbeats have stopped.
@@ -123,6 +125,8 @@ impl Driver {
             gc_lag: std::time::Duration::from_micros(gc.lag.as_micros()),
             expiry_lag: std::time::Duration::from_micros(self.node.expiry_lag().as_micros()),
             damaged_values: self.node.damaged_values().count(),
+            damaged_partitions: self.node.damaged_partitions().count(),
+            lost_keys: self.node.lost_keys().take(NAMED_RANGES_MAX).map(ToString::to_string).collect(),
             compaction_failures: self.engine.compaction_failures(),
             gc_blocked_by: gc.blocked_by.into_iter().map(|member| view.name_of(member)).collect(),
             rebuild: self.rebuild_progress.update(

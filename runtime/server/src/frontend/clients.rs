@@ -15,12 +15,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Buf;
-use quorate_core::Node;
-use quorate_core::cluster::Change;
 use quorate_core::io::effect::ClientResponse;
 use quorate_core::io::message::Sender;
 use quorate_core::types::id::ClientId;
 use quorate_core::types::time::{Instant, Now};
+use quorate_core::{Input, Node};
 use slab::Slab;
 
 use super::callers::ConnectionId;
@@ -105,14 +104,9 @@ impl<T: Transport> Clients<T> {
         self.endpoint.next_client_id()
     }
 
-    /// Returns whether a client has requested an anti-entropy round since the last call.
-    pub(super) fn take_repair_request(&self) -> bool {
-        self.endpoint.wants_comparison.take()
-    }
-
-    /// Returns the configuration change that a client has proposed since the last call, if any.
-    pub(super) fn take_proposal(&self) -> Option<Change> {
-        self.endpoint.proposes.take()
+    /// Returns what operators' commands have asked of the node since the last call.
+    pub(super) fn take_inputs(&self) -> Vec<Input> {
+        self.endpoint.inputs.take()
     }
 
     /// Registers a new connection.

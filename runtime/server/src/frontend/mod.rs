@@ -130,12 +130,7 @@ impl<T: Transport> Frontend<T> {
 
     /// Collects the operator's commands and the finished scripts. Must be called in each iteration.
     pub fn poll(&mut self, now: Now) {
-        if self.clients.take_repair_request() {
-            self.actions.push(Action::Input(Input::Compare));
-        }
-        if let Some(change) = self.clients.take_proposal() {
-            self.actions.push(Action::Input(Input::Propose { change }));
-        }
+        self.actions.extend(self.clients.take_inputs().into_iter().map(Action::Input));
         self.scripts.poll(now);
     }
 

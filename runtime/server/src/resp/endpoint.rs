@@ -13,7 +13,7 @@ use crate::security::Security;
 use crate::service::memory::MemoryBudget;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
-use quorate_core::cluster::Change;
+use quorate_core::Input;
 use quorate_core::types::config::Config;
 use quorate_core::types::id::ClientId;
 use quorate_core::types::time::{ClockStatus, Duration};
@@ -105,11 +105,8 @@ pub struct Endpoint {
     pub(crate) buries_siblings: bool,
     /// How many more requests the node can accept. At zero, each connection is limited to one request at a time.
     pub(crate) room: Cell<usize>,
-    /// Set when a client requests an immediate anti-entropy round. The driver clears it when it passes the request to
-    /// the node.
-    pub(crate) wants_comparison: Cell<bool>,
-    /// A configuration change proposed by a client. The driver takes it and passes it to the node.
-    pub(crate) proposes: RefCell<Option<Change>>,
+    /// What operators' commands ask of the node. The driver takes these inputs and passes them on.
+    pub(crate) inputs: RefCell<Vec<Input>>,
     /// The serial of the last id assigned to a client. `None` while this node has no identity.
     pub(crate) last_client: Cell<Option<ClientId>>,
     /// The users, certificates and secrets, which all ports of the node share.
@@ -185,8 +182,7 @@ impl Endpoint {
             refuses_siblings: false,
             buries_siblings: false,
             room: Cell::new(0),
-            wants_comparison: Cell::new(false),
-            proposes: RefCell::new(None),
+            inputs: RefCell::default(),
             last_client: Cell::new(None),
             security,
             tokens,

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_core::IdentityStatus;
+use quorate_core::Input;
 use quorate_core::cluster::{Change, ClusterVersion};
 use quorate_core::operator::{Action, Instruction, Joiner, NodeView, Peer, Refusal};
 use quorate_core::types::id::{Incarnation, NodeId};
@@ -59,14 +60,15 @@ impl Cluster {
         new.filter_map(|node| self.pending_join(node)?.request).collect()
     }
 
-    /// Carries out an operator's instruction. Returns the change that the caller must propose, if any.
-    pub(crate) fn carry_out(&self, instruction: &Instruction) -> Result<Option<Change>, Refusal> {
+    /// Carries out an operator's instruction. Returns what the caller must pass to the node, if anything.
+    pub(crate) fn carry_out(&self, instruction: &Instruction) -> Result<Option<Input>, Refusal> {
         // A host that embeds the endpoints may report readiness only through its statistics.
         let is_member = self.stats().is_ready && !self.is_fenced_or_joining();
         let mut node = self.node_view(if is_member { IdentityStatus::Member } else { self.standing() });
         node.has_leader = self.metrics.copies().leader.is_some();
         match node.decide(instruction)? {
-            Action::Propose(change) => return Ok(Some(change)),
+            Action::Propose(change) => return Ok(Some(Input::Propose { change })),
+            Action::GiveUpLostKeys => return Ok(Some(Input::GiveUpLostKeys)),
             Action::Rejoin => self.rejoin_requested.notify_one(),
             Action::RaiseDiskVersion(version) => self.request_disk_version(version),
         }

@@ -302,6 +302,12 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let (range, after, bytes_max, detail) = match op {
             StoreOp::Scan { range, after, bytes_max } => (range, after, bytes_max, ScanDetail::Values),
             StoreOp::ScanMetadata { range, after, bytes_max } => (range, after, bytes_max, ScanDetail::Metadata),
+            StoreOp::ScanSpan { span, rows, bytes_max } => {
+                let snapshot = self.store.tree().snapshot();
+                let cursor = snapshot.open_span(*span, rows);
+                self.scanner.send(ScanJob { token, snapshot, cursor, bytes_max, first_of: None });
+                return None;
+            }
             // Reads write back what they found. A write of data that is already stored succeeds even after a disk
             // failure.
             StoreOp::Apply { steps } if self.is_stopped => {

@@ -291,7 +291,7 @@ fn row_read_by(step: &Step) -> Option<&Row> {
         Step::Delete { row } | Step::Put { row, .. } => (row.range.kind == RowKind::Data).then_some(row),
         Step::Merge { row, .. } | Step::AssignDot { row, .. } | Step::Purge { row, .. } => Some(row),
         Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. } | Step::Settle { .. } => None,
-        Step::Fact(_) | Step::WriteOff(_) => None,
+        Step::Fact(_) | Step::WriteOff(_) | Step::Restore(_) => None,
     }
 }
 

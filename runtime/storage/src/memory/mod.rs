@@ -54,7 +54,8 @@ struct Rows {
 impl MemoryStore {
     /// Executes an operation.
     pub fn submit(&mut self, op: StoreOp) -> StoreOutcome {
-        let mut needs_order = matches!(op, StoreOp::Scan { .. } | StoreOp::ScanMetadata { .. });
+        let mut needs_order =
+            matches!(op, StoreOp::Scan { .. } | StoreOp::ScanMetadata { .. } | StoreOp::ScanSpan { .. });
         if let StoreOp::Apply { steps } = &op {
             needs_order = steps
                 .iter()

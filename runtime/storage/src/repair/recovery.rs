@@ -1,9 +1,9 @@
 //! Startup recovery of the LSM tree.
 //!
 //! A tree that the library cannot open, or that is behind its metadata backup, is corrupt, replaced or missing. The
-//! node must then neither crash in a loop nor serve the stale rows that the lost data shadowed. A tree is also repaired
-//! if a table was found corrupt at runtime and all keyspaces are replicated, because other nodes restore only data that
-//! has been declared lost. The options, in order:
+//! node must then neither crash in a loop nor serve the stale rows that the lost data shadowed. If all keyspaces are
+//! replicated, a tree is also repaired for damage that the running node has left: in a blob, or in a table of RocksDB.
+//! A corrupt table that opens is left to `disk_store/table_repair.rs`, which keeps its intact blocks. The options, in order:
 //!
 //! 1. The WAL still has every record from the first: a new tree is built from it, and nothing is lost.
 //! 2. Only the manifest is damaged: a new tree is built from the tables in the table index, and nothing is lost.
@@ -25,8 +25,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use quorate_core::cluster::ClusterState;
-use quorate_core::io::storage_op::{DurableState, Fact, StoreError};
+use quorate_core::io::storage_op::StoreError;
 use quorate_core::storage::store::{OpenError, Opened, Store, Tree};
 use quorate_core::storage::wal::{self, Disk, DiskError};
 use tracing::{error, warn};
@@ -311,7 +310,7 @@ fn replace_tree(folder: &Path, new: &Path) -> io::Result<()> {
 }
 
 /// Finishes a tree replacement that a crash interrupted, and checks the tree before it is opened. If corruption was
-/// recorded earlier and other nodes can restore the data, that includes the checksums of all tables and blobs.
+/// recorded earlier and other nodes can restore the data, that includes the checksums of its files.
 fn prepare(
     engine: DiskEngine,
     folder: &Path,
@@ -330,7 +329,7 @@ fn prepare(
             move_foreign_files(folder, folder, is_tree_file)?;
             move_foreign_files(folder, &folder.join(TABLES), is_table)?;
             check_manifest(folder)?;
-            if is_suspect { check_files(folder, options) } else { Ok(()) }
+            if is_suspect { check_blobs(folder, options) } else { Ok(()) }
         }
         #[cfg(feature = "rocksdb")]
         DiskEngine::RocksDb if is_suspect => Rocks::check_tables(folder),
@@ -381,13 +380,14 @@ fn move_foreign_files(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool
     Ok(())
 }
 
-/// Verifies the checksums of all tables and blobs.
-fn check_files(folder: &Path, options: &LsmOptions) -> Result<(), Fault> {
+/// Verifies the checksums of all blobs, unless a table that points to them may be corrupt.
+fn check_blobs(folder: &Path, options: &LsmOptions) -> Result<(), Fault> {
     let Some(table_index) = TableIndex::read(folder) else { return Ok(()) };
     for table in table_index.runs.iter().flatten() {
-        let path = table_path(folder, table.table);
-        if checksum_of(&path)? != table.checksum {
-            return Err(Fault::damaged(format!("{}: checksum mismatch", path.display())));
+        match checksum_of(&table_path(folder, table.table)).map_err(Fault::from) {
+            Ok(checksum) if checksum == table.checksum => {}
+            Err(fault) if fault.kind != FaultKind::Damaged => return Err(fault),
+            Ok(_) | Err(_) => return Ok(()),
         }
     }
     let tree = catch_faults(|| library_config(folder, options).open())?;
@@ -399,17 +399,9 @@ fn check_files(folder: &Path, options: &LsmOptions) -> Result<(), Fault> {
 }
 
 /// Returns whether every partition of every keyspace has more than one replica.
-pub(crate) fn is_fully_replicated(backup: &MetadataBackup) -> bool {
-    let mut facts = DurableState::default();
-    // The backup also holds lost ranges, whose bytes may happen to decode.
-    let stored =
-        backup.own.iter().filter_map(|(name, value)| Fact::decode(value).filter(|fact| fact.row().encode() == name));
-    stored.for_each(|fact| facts.learn(fact));
-    let is_well_formed = facts.is_well_formed();
-    let Some(identity) = facts.identity.filter(|_| is_well_formed) else { return false };
-    let state = ClusterState::recover(identity.bootstrap, facts.cluster);
+fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     // The backup is as old as the last flush, so a reduction that had only begun then may be complete.
-    state.replicas_min() > 1 && state.keyspaces().iter().all(|keyspace| keyspace.n > 1)
+    backup.cluster().is_some_and(|state| state.replicas_min() > 1 && state.keyspaces().iter().all(|it| it.n > 1))
 }
 
 /// Verifies the checksum of the manifest (the list of tables). The library writes it but never checks it, and a wrong
@@ -439,8 +431,8 @@ pub(crate) fn check_manifest(folder: &Path) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::cluster::{Amendment, ClusterVersion};
-    use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
+    use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
+    use quorate_core::io::storage_op::{Fact, IdentityRecord, IdentityStage};
     use quorate_core::types::config::{BootstrapConfig, Member};
     use quorate_core::types::id::{ClusterId, EntryId, Incarnation, NodeId, Term};
     use quorate_core::types::keyspace::{Keyspace, Mode};

@@ -377,7 +377,7 @@ pub(super) fn identity_with_replicas(n: u8) -> Step {
 }
 
 #[test]
-fn corrupt_table_is_discarded_at_restart_only_if_replicated() {
+fn corrupt_table_keeps_its_intact_blocks_and_its_alarm_at_a_restart() {
     for n in [1, 3] {
         let folder = tempfile::tempdir().unwrap();
         {
@@ -386,7 +386,6 @@ fn corrupt_table_is_discarded_at_restart_only_if_replicated() {
         }
         fill(folder.path(), 60);
         flip(&largest_table(&folder.path().join("tree")), 1, 3);
-        // The corruption is recorded when it is found. Until the next start, all unaffected keys are served.
         let (mut rig, refused) = read_all(folder.path(), 60, "a flipped byte");
         assert!(refused < KEYS, "{refused} reads failed");
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -395,8 +394,8 @@ fn corrupt_table_is_discarded_at_restart_only_if_replicated() {
             assert!(Instant::now() < deadline, "the scrubber finds the corruption");
         }
         drop(rig);
+        assert!(TestStore::open(folder.path()).0.alarms.has(AlarmKind::Damaged));
         let (_, refused) = read_all(folder.path(), 60, "a flipped byte, after a restart");
-        let is_discarded = folder.path().join("tree.damaged").exists();
-        assert_eq!((is_discarded, refused == KEYS), (n > 1, n > 1), "{n} replicas: {refused} reads failed");
+        assert!((1..KEYS).contains(&refused), "{n} replicas: {refused} reads failed");
     }
 }

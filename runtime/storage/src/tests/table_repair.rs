@@ -5,8 +5,11 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_core::io::storage_op::{Fact, LostRows, Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
+use quorate_core::io::storage_op::{
+    Fact, LostRows, Restored, SpanRows, Step, StoreError, StoreOp, StoreOutcome, WrittenOff,
+};
 use quorate_core::types::id::{Boot, GroupId, PartitionId};
+use quorate_core::types::span::Span;
 use quorate_core::types::version::Content;
 use tempfile::TempDir;
 
@@ -169,11 +172,67 @@ fn damage_outside_the_blocks_loses_nothing_even_without_other_replicas() {
 }
 
 #[test]
-fn rows_without_another_replica_are_not_given_up() {
+fn table_with_unreplicated_rows_is_kept() {
+    for replicas in [1, 3] {
+        let (mut rig, folder) = damaged_store(replicas, |table| flip(table, 1, 4));
+        let table = largest_table(&folder.path().join("tree"));
+        let bytes = fs::read(&table).unwrap();
+
+        wait_for_loss(&mut rig);
+        let kept = fs::read(folder.path().join("tree.damaged/tables").join(table.file_name().unwrap()));
+        assert!(kept.ok() == (replicas == 1).then_some(bytes), "{replicas} replicas");
+    }
+}
+
+#[test]
+fn unreplicated_rows_that_return_after_the_first_survey_are_not_lost() {
     let (mut rig, folder) = damaged_store(1, |table| flip(table, 1, 4));
     let table = largest_table(&folder.path().join("tree"));
-    poll_until(&mut rig, |rig| rig.alarms.has(AlarmKind::Damaged));
-    let until = Instant::now() + Duration::from_secs(3);
-    poll_until(&mut rig, |_| Instant::now() >= until);
-    assert!(table.exists() && rig.store.take_lost_rows().is_empty());
+    poll_until(&mut rig, |rig| rig.store.awaits_second_survey());
+    flip(&table, 1, 4);
+
+    poll_until(&mut rig, |rig| rig.alarms.active().is_empty());
+    assert_eq!((failed_and_absent(&mut rig, KEYS), rig.store.take_lost_rows()), ([vec![], vec![]], vec![]));
+}
+
+/// Returns the keys that a scan of a span finds, or `None` if it fails.
+fn keys_in(rig: &mut TestStore, span: &Span, rows: SpanRows) -> Option<Vec<u64>> {
+    match rig.submit(StoreOp::ScanSpan { span: Box::new(span.clone()), rows, bytes_max: u32::MAX }).unwrap() {
+        StoreOutcome::Scanned { rows, resume: None, .. } => {
+            Some(KEYS.filter(|key| rows.iter().any(|(found, _)| *found == row(*key).key)).collect())
+        }
+        StoreOutcome::Failed { error: StoreError::Corrupt } => None,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn loss_ends_span_by_span_and_stays_ended_after_a_restart() {
+    let (mut rig, folder) = damaged_store(3, |table| flip(table, 1, 4));
+    let lost = wait_for_loss(&mut rig);
+    let [failed, _] = failed_and_absent(&mut rig, KEYS);
+    let (first, rest) = failed.split_at(2);
+    let span = |from: u64, to: u64| Span { range: row(from).range, from: row(from).key, to: Some(row(to).key) };
+    let restore = |keys: &[u64], span: Span| {
+        let restored = Step::Restore(Box::new(Restored { up_to: lost[0].number, span }));
+        Vec::from_iter([restored].into_iter().chain(keys.iter().map(|key| merge(*key))))
+    };
+
+    let around = span(first[0] - 2, rest[0]);
+    let found = [SpanRows::All, SpanRows::Intact, SpanRows::Remains].map(|rows| keys_in(&mut rig, &around, rows));
+    assert_eq!(found, [None, Some(vec![first[0] - 2, first[0] - 1]), Some(vec![])]);
+    apply(&mut rig, restore(first, around.clone()));
+
+    // The first start replays the restore, and the second finds it in a table.
+    for _ in 0..2 {
+        drop(rig);
+        rig = TestStore::open(folder.path()).0;
+        assert_eq!(failed_and_absent(&mut rig, KEYS), [rest.to_vec(), vec![]]);
+        assert_eq!(keys_in(&mut rig, &around, SpanRows::All), Some(Vec::from_iter(first[0] - 2..rest[0])));
+        assert!(rig.alarms.has(AlarmKind::Damaged));
+        rig.store.flush_all().unwrap();
+    }
+
+    apply(&mut rig, restore(rest, Span::whole(around.range)));
+    assert_eq!((failed_and_absent(&mut rig, KEYS), rig.alarms.active()), ([vec![], vec![]], vec![]));
 }

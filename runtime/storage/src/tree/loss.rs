@@ -5,8 +5,8 @@
 //! filters are known and rule it out. With them, recording a loss fails hardly a read that the damage had not failed already,
 //! so two replicas can do that at once.
 //!
-//! The node may write off a loss for some partitions. The surviving rows of those partitions are then readable again.
-//! They may be stale, which is safe because the replica is not in sync until it has been rebuilt from other nodes.
+//! The node ends a loss span by span, as it restores the rows from other nodes, or writes it off for whole partitions. The
+//! surviving rows are then readable again.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::{Builder, StandardBloomFilterReader};
 use quorate_core::types::id::{GroupId, PartitionId};
 use quorate_core::types::row::{RowKind, RowRange};
+use quorate_core::types::span::Span;
 use serde::{Deserialize, Serialize};
 
 /// A range of lost rows. See the module documentation.
@@ -33,9 +34,12 @@ pub(crate) struct LostRange {
     /// it.
     #[serde(skip)]
     pub(crate) written_off: BTreeSet<(GroupId, PartitionId)>,
-    /// Bloom filters, of which at least one has each lost key. Empty if they are unknown. Encoded last, if there are any.
+    /// Bloom filters, of which at least one has each lost key. Empty if they are unknown. Encoded next, if there are any.
     #[serde(skip)]
     filters: Vec<Bytes>,
+    /// The first and the last key of each part that has not been restored. Encoded last, once any part has been.
+    #[serde(skip)]
+    parts: Vec<[Bytes; 2]>,
 }
 
 impl LostRange {
@@ -44,7 +48,8 @@ impl LostRange {
         [[&[RowKind::Data as u8], &[RowKind::Fact as u8]], [&[RowKind::Missed as u8], &[0xff]]];
 
     pub(crate) fn new([first, last]: [Bytes; 2], file: PathBuf, reason: String) -> Self {
-        Self { first, last, file, why: reason, written_off: BTreeSet::new(), filters: Vec::new() }
+        let parts = vec![[first.clone(), last.clone()]];
+        Self { first, last, file, why: reason, written_off: BTreeSet::new(), filters: Vec::new(), parts }
     }
 
     pub(crate) fn with_filters(self, filters: Vec<Bytes>) -> Self {
@@ -60,8 +65,12 @@ impl LostRange {
     /// Encodes the loss for storage in the tree.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = postcard::to_vec(&(self, &self.written_off)).expect("serializing a loss cannot fail");
-        if !self.filters.is_empty() {
+        let is_whole = self.parts == [[self.first.clone(), self.last.clone()]];
+        if !self.filters.is_empty() || !is_whole {
             postcard::to_extend(&self.filters, &mut bytes).expect("serializing bytes cannot fail");
+        }
+        if !is_whole {
+            postcard::to_extend(&self.parts, &mut bytes).expect("serializing bytes cannot fail");
         }
         bytes
     }
@@ -70,21 +79,41 @@ impl LostRange {
         let (loss, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
         let (written_off, rest) =
             if rest.is_empty() { Default::default() } else { postcard::take_from_bytes(rest).ok()? };
-        let filters = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
-        Some(Self { written_off, filters, ..loss })
+        let (filters, rest) =
+            if rest.is_empty() { Default::default() } else { postcard::take_from_bytes(rest).ok()? };
+        let whole = || vec![[loss.first.clone(), loss.last.clone()]];
+        let parts = if rest.is_empty() { whole() } else { postcard::from_bytes(rest).ok()? };
+        Some(Self { written_off, filters, parts, ..loss })
+    }
+
+    pub(crate) fn parts(&self) -> &[[Bytes; 2]] {
+        &self.parts
+    }
+
+    /// Ends the loss of a span's rows.
+    pub(crate) fn restore(&mut self, span: &Span) {
+        self.parts = self.parts.drain(..).flat_map(|part| span.remove_from(part)).collect();
+    }
+
+    /// Returns whether the loss may affect a row of a span.
+    pub(crate) fn affects_span(&self, span: &Span) -> bool {
+        let mut parts = self.parts.iter().filter_map(|part| Span::between(span.range, part.each_ref()));
+        parts.any(|part| part.intersection(span).is_some()) && !self.is_written_off(span.range)
     }
 
     /// Returns whether the loss affects any row of `range` between `first` and `last`, inclusive.
     pub(crate) fn affects(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
-        self.overlaps(first, last)
-            && !self.written_off.contains(&(range.group, range.partition))
-            && (first != last || self.may_have_held(first))
+        self.overlaps(first, last) && !self.is_written_off(range) && (first != last || self.may_have_held(first))
+    }
+
+    fn is_written_off(&self, range: RowRange) -> bool {
+        self.written_off.contains(&(range.group, range.partition))
     }
 
     /// Returns whether the loss includes all rows of `range` between `first` and `last`.
     pub(crate) fn includes(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
-        self.affects(range, first, first)
-            && self.affects(range, last, last)
+        self.parts.iter().any(|part| part[0][..] <= *first && *last <= part[1][..])
+            && self.affects(range, first, first)
             && (first == last || self.filters.is_empty())
     }
 
@@ -95,7 +124,7 @@ impl LostRange {
     }
 
     fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
-        self.first[..] <= *last && *first <= self.last[..]
+        self.parts.iter().any(|part| part[0][..] <= *last && *first <= part[1][..])
     }
 
     /// Returns the first and last affected partition, if both ends are data rows of the same group.

@@ -10,6 +10,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::storage_op::{DurableState, Fact};
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, Magic};
@@ -37,6 +39,19 @@ impl MetadataBackup {
     /// Reads the backup. Returns `None` if it is missing or corrupt.
     pub(crate) fn read(tree: &Path) -> Option<Self> {
         atomic_file::read(&path(tree), MAGIC).filter(|backup: &Self| backup.cut <= POSITION_MAX)
+    }
+
+    /// Returns the configuration of the node's cluster, if it has a valid one.
+    pub(crate) fn cluster(&self) -> Option<ClusterState> {
+        let mut facts = DurableState::default();
+        // The backup also holds lost ranges, whose bytes may happen to decode.
+        let stored =
+            self.own.iter().filter_map(|(name, value)| Fact::decode(value).filter(|fact| fact.row().encode() == name));
+        stored.for_each(|fact| facts.learn(fact));
+
+        let is_well_formed = facts.is_well_formed();
+        let identity = facts.identity.filter(|_| is_well_formed)?;
+        Some(ClusterState::recover(identity.bootstrap, facts.cluster))
     }
 
     /// Atomically and durably replaces the backup file.

@@ -9,7 +9,7 @@ use crate::oracle::property::{CheckResult, Property, describe_versions, fail_che
 use crate::table::Table;
 use quorate_core::types::version::{Hlc, Record, Summary, Version};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AckedWriteOracle {
@@ -17,6 +17,9 @@ pub(crate) struct AckedWriteOracle {
     entries: Table<Vec<AckedWrite>>,
     /// Nodes whose disks were damaged. Nothing is required of them any more.
     damaged: Vec<usize>,
+    /// The same for single keys, by node and key, and (`damaged_hints`) for the hints of a node.
+    damaged_keys: BTreeSet<(usize, usize)>,
+    damaged_hints: BTreeSet<usize>,
     /// For each key whose replica set has changed since bootstrap, the bit mask of the replicas that are relied on.
     relied: BTreeMap<usize, u16>,
     /// For each key, the replicas that its current move removes. The move need not copy what reaches them late.
@@ -38,6 +41,8 @@ impl AckedWriteOracle {
         Self {
             entries: Table::filled(Vec::new(), keys),
             damaged: Vec::new(),
+            damaged_keys: BTreeSet::new(),
+            damaged_hints: BTreeSet::new(),
             relied: BTreeMap::new(),
             departing: BTreeMap::new(),
         }
@@ -47,11 +52,15 @@ impl AckedWriteOracle {
         self.entries.push(Vec::new());
     }
 
+    fn is_damaged(&self, node: usize, key: usize) -> bool {
+        self.damaged.contains(&node) || self.damaged_keys.contains(&(node, key))
+    }
+
     fn holders(&self, durable: &DurabilityOracle, key: usize, replicas: &[u32], write: &Summary) -> u16 {
-        let intact = replicas.iter().enumerate().filter(|(_, replica)| !self.damaged.contains(&(**replica as usize)));
+        let intact = replicas.iter().enumerate().filter(|(_, replica)| !self.is_damaged(**replica as usize, key));
         let holding = intact.filter(|(_, replica)| durable.held(**replica as usize, key).covers(write));
         let holders = holding.fold(0, |mask, (position, _)| mask | 1 << position);
-        let on_fallback = durable.hint_holders(key, write).any(|holder| !self.damaged.contains(&holder));
+        let on_fallback = durable.hint_holders(key, write).any(|holder| !self.damaged_hints.contains(&holder));
         let relied = self.relied.get(&key).copied().unwrap_or(u16::MAX);
         holders & relied | if on_fallback { FALLBACK_BIT } else { 0 }
     }
@@ -78,22 +87,40 @@ impl AckedWriteOracle {
         durable: &DurabilityOracle,
     ) {
         self.damaged.push(node);
-        for (key, replicas) in replicas.enumerate() {
-            let position =
-                replicas.iter().position(|&replica| replica as usize == node).map_or(0, |position| 1 << position);
-            let mut entries = std::mem::take(&mut self.entries[key]);
-            for entry in &mut entries {
-                let on_fallback =
-                    if durable.hint_holders(key, &entry.write).any(|holder| holder == node) { FALLBACK_BIT } else { 0 };
-                if position | on_fallback != 0 {
-                    let late = self.departing.get(&key).map_or(0, |departing| departing & !entry.holders);
-                    let holders = self.holders(durable, key, replicas, &entry.write) & !late;
-                    // If other reliable nodes hold the write by now, they replace the damaged one.
-                    entry.holders = if holders == 0 { entry.holders & !(position | on_fallback) } else { holders };
-                }
+        self.on_hints_damaged(node, replicas, durable);
+    }
+
+    /// Like [`Self::damaged`], for a node that keeps its records unless [`Self::on_key_damaged`] names them.
+    pub(crate) fn on_hints_damaged<'a>(
+        &mut self,
+        node: usize,
+        replicas: impl Iterator<Item = &'a [u32]>,
+        durable: &DurabilityOracle,
+    ) {
+        self.damaged_hints.insert(node);
+        replicas.enumerate().for_each(|(key, replicas)| self.forget_holder(node, key, replicas, durable));
+    }
+
+    pub(crate) fn on_key_damaged(&mut self, node: usize, key: usize, replicas: &[u32], durable: &DurabilityOracle) {
+        self.damaged_keys.insert((node, key));
+        self.forget_holder(node, key, replicas, durable);
+    }
+
+    fn forget_holder(&mut self, node: usize, key: usize, replicas: &[u32], durable: &DurabilityOracle) {
+        let position = replicas.iter().position(|&replica| replica as usize == node && self.is_damaged(node, key));
+        let position = position.map_or(0, |position| 1 << position);
+        let mut entries = std::mem::take(&mut self.entries[key]);
+        for entry in &mut entries {
+            let on_fallback =
+                if durable.hint_holders(key, &entry.write).any(|holder| holder == node) { FALLBACK_BIT } else { 0 };
+            if position | on_fallback != 0 {
+                let late = self.departing.get(&key).map_or(0, |departing| departing & !entry.holders);
+                let holders = self.holders(durable, key, replicas, &entry.write) & !late;
+                // If other reliable nodes hold the write by now, they replace the damaged one.
+                entry.holders = if holders == 0 { entry.holders & !(position | on_fallback) } else { holders };
             }
-            self.entries[key] = entries;
         }
+        self.entries[key] = entries;
     }
 
     /// Records the current replicas of a key, a subset of `ever`. Other copies, on a replaced replica or on a move
@@ -155,7 +182,7 @@ impl AckedWriteOracle {
         for AckedWrite { write, holders, op, .. } in &self.entries[key] {
             let position = |node: usize| replicas.iter().position(|&replica| replica as usize == node);
             let has_held = |node: usize| position(node).is_some_and(|position| holders & 1 << position != 0);
-            let intact = held.iter().filter(|(node, _)| has_held(*node) && !self.damaged.contains(node));
+            let intact = held.iter().filter(|(node, _)| has_held(*node) && !self.is_damaged(*node, key));
             for (node, record) in intact {
                 let held = summary_of(*record);
                 if !held.covers(write) {

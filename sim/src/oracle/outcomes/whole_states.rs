@@ -45,6 +45,7 @@ fn may_write(step: &Step, written: &Row) -> bool {
         Step::Fact(fact) => fact.row() == *written,
         Step::Settle { range, .. } => [*range, RowRange { kind: RowKind::Data, ..*range }].contains(&written.range),
         Step::DeleteRange { .. } | Step::Expire { .. } | Step::Backfill(_) => step.range() == written.range,
+        Step::Restore(restored) => restored.span.range == written.range && restored.span.contains(&written.key),
         Step::WriteOff(_) => false,
     }
 }

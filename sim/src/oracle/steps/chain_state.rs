@@ -92,9 +92,13 @@ impl ChainStateOracle {
                 _ => {}
             }
         }
+        // A restore deletes the remains of lost rows.
+        let is_restored =
+            |row: &Row| check.storage_steps().any(|it| matches!(it, Step::Restore(it) if it.span.range == row.range));
         for step in check.storage_steps() {
             if let Step::Delete { row } = step
                 && is_client_row(row)
+                && !is_restored(row)
             {
                 self.check_eviction(check, row);
             }

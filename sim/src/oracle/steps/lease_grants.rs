@@ -155,7 +155,7 @@ fn excluded_by(cluster: &ClusterState, change: &Change) -> Vec<NodeId> {
         serving.retain(|member| match step {
             Step::Out { node } => node == member,
             Step::UseNew => replicas.new_replicas().all(|slot| slot.node != *member),
-            Step::WriteBoth { .. } | Step::Abort | Step::Count { .. } => false,
+            Step::WriteBoth { .. } | Step::Abort | Step::Count { .. } | Step::Renew { .. } => false,
         });
         serving
     };

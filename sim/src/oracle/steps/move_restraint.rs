@@ -68,7 +68,7 @@ impl MoveRestraintOracle {
                     .dispensable_target(moves)
                     .filter(|target| targeted_at.get(target).is_some_and(|since| check.now() < since + grace))
                     .map(|_| "its target may still return, and no quorum needs it"),
-                Step::UseNew | Step::Count { .. } | Step::Out { .. } => None,
+                Step::UseNew | Step::Count { .. } | Step::Out { .. } | Step::Renew { .. } => None,
             };
             check.require_always(MoveRestraint, problem.is_none(), || {
                 let config = cluster.config_of(group, partition);

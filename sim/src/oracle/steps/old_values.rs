@@ -70,7 +70,8 @@ impl OldValueOracle {
                 StoreOp::Read { .. }
                 | StoreOp::Scan { .. }
                 | StoreOp::ReadMetadata { .. }
-                | StoreOp::ScanMetadata { .. } => {}
+                | StoreOp::ScanMetadata { .. }
+                | StoreOp::ScanSpan { .. } => {}
             }
         }
         check.sent().for_each(|(_, body)| self.on_sent(check, body));

@@ -9,7 +9,7 @@ use super::topics::{CONFIGURATION, HINTS, REPLICA, Topics};
 use super::{Check, Subscriber, is_in_sync};
 use crate::oracle::property::Property::{OneOrder, QuorumsMeet, WholeCopies};
 use quorate_core::Effect;
-use quorate_core::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, PartitionConfig, ReplicaSlot, Step};
 use quorate_core::io::effect::{ConfigurationNotice, Notice};
 use quorate_core::io::message::{Body, HintMessage};
 use quorate_core::types::id::{NodeId, Owner, PartitionRef};
@@ -70,12 +70,16 @@ impl ReconfigurationOracle {
                     _ => false,
                 })
             };
+            let is_renewed = |slot: &ReplicaSlot| {
+                let renewal = PartitionChange { group, partition, step: Step::Renew { node: slot.node } };
+                entry.is_none_or(|entry| matches!(&entry.change, Change::Partitions(steps) if steps.contains(&renewal)))
+            };
             let problem = match new.old.iter().chain(&new.new).all(is_possible) {
                 false => Some("relies on a replica whose member or disk is gone"),
                 true if old == new => continue,
                 true if new.epoch != after.epoch() => Some("changes a partition without a new epoch"),
                 true if is_stale() => Some("applies a step that was proposed for an earlier configuration"),
-                true => broken_rule(&old, &new, after.is_chain(group)),
+                true => broken_rule(&old, &new, after.is_chain(group), is_renewed),
             };
             check.require(WholeCopies, None, problem.is_none(), || {
                 format!("{}: {old:?} became {new:?}", problem.unwrap_or_default())
@@ -109,7 +113,12 @@ fn check_request_epoch(check: &Check<'_>) {
 }
 
 /// Describes the first rule of a move that the step from `before` to `after` breaks.
-fn broken_rule(before: &PartitionConfig, after: &PartitionConfig, is_chain: bool) -> Option<&'static str> {
+fn broken_rule(
+    before: &PartitionConfig,
+    after: &PartitionConfig,
+    is_chain: bool,
+    is_renewed: impl Fn(&ReplicaSlot) -> bool,
+) -> Option<&'static str> {
     let nodes = |slots: &[ReplicaSlot]| slots.iter().map(|slot| slot.node).collect::<Vec<_>>();
     let serving =
         |slots: &[ReplicaSlot]| slots.iter().filter(|slot| slot.counted).map(|slot| slot.node).collect::<Vec<_>>();
@@ -144,7 +153,10 @@ fn broken_rule(before: &PartitionConfig, after: &PartitionConfig, is_chain: bool
         Some(earlier) if earlier.generation == slot.generation => {
             slot.counted || !earlier.counted || has_replaced_lost(slot)
         }
-        _ => slot.generation == after.epoch && !slot.counted,
+        earlier => {
+            let stays_in_sync = || earlier.is_some_and(|earlier| earlier.counted) && is_renewed(slot);
+            slot.generation == after.epoch && (!slot.counted || stays_in_sync())
+        }
     };
     let is_target_new =
         |slot: ReplicaSlot| earlier(&slot).is_some() || slot.generation == after.epoch && before.new.is_empty();

@@ -92,7 +92,8 @@ impl ReplayOracle {
                 StoreOp::Scan { .. }
                 | StoreOp::Read { .. }
                 | StoreOp::ReadMetadata { .. }
-                | StoreOp::ScanMetadata { .. } => {}
+                | StoreOp::ScanMetadata { .. }
+                | StoreOp::ScanSpan { .. } => {}
             }
         }
     }

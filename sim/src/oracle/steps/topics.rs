@@ -69,6 +69,7 @@ fn of_input(input: &Input) -> Topics {
         | Input::DiskFailed
         | Input::ValueDamaged { .. }
         | Input::RowsLost(_)
+        | Input::GiveUpLostKeys
         | Input::Stopping => DISK,
     }
 }
@@ -101,7 +102,7 @@ fn of_message(body: &Body) -> Topics {
         Body::Scan(_) => SCAN,
         Body::Gc(_) => GC,
         Body::Stream(_) => STREAM,
-        Body::Disk(_) => DISK,
+        Body::Disk(_) | Body::RangeRepair(_) => DISK,
         Body::Link(_) => CONNECTION,
     }
 }
@@ -141,6 +142,7 @@ fn of_owner(owner: Owner) -> Topics {
         | Owner::PrefixCheck
         | Owner::Cleanup
         | Owner::DataLoss
+        | Owner::RangeRepair
         | Owner::Host
         | Owner::Timestamps => 0,
     }

@@ -59,6 +59,8 @@ pub(crate) struct Host {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Whether damage was injected into the disk. If so, the node may recover less than it had, and may be fenced.
     pub(crate) is_disk_damaged: bool,
+    /// Whether it has only lost rows, and at a cluster version that repairs them in place.
+    pub(super) repairs_all_damage: bool,
     /// Whether the disk was replaced by an empty one after its last damage.
     pub(crate) is_disk_new: bool,
     /// Whether bit rot may look like a torn WAL tail, because it hit a commit marker or there was none.
@@ -270,6 +272,7 @@ impl Host {
             down_after_stop: 0,
             pending_crash: None,
             is_disk_damaged: false,
+            repairs_all_damage: false,
             is_disk_new: false,
             gc_delay: Duration::from_micros(gc_delay.unwrap_or(0)),
             down_after: Duration::ZERO,
@@ -439,7 +442,13 @@ impl Host {
     }
 
     pub(crate) fn mark_disk_damaged(&mut self) {
-        (self.is_disk_damaged, self.is_disk_new) = (true, false);
+        (self.is_disk_damaged, self.is_disk_new, self.repairs_all_damage) = (true, false, false);
+    }
+
+    pub(crate) fn mark_rows_damaged(&mut self, repairs_in_place: bool) {
+        let repairs_all_damage = repairs_in_place && (self.repairs_all_damage || !self.is_disk_damaged);
+        self.mark_disk_damaged();
+        self.repairs_all_damage = repairs_all_damage;
     }
 
     /// Returns whether its replicas may lack data although `cluster` has them in sync. Those of a new disk are rebuilt
@@ -447,7 +456,9 @@ impl Host {
     pub(crate) fn may_lack_data(&self, cluster: &ClusterState) -> bool {
         let sender = self.running().and_then(|running| running.node.sender());
         let admitted = cluster.admitted_incarnation(self.id).map(|it| it.incarnation);
-        self.is_disk_damaged && !(self.is_disk_new && sender.is_some_and(|it| Some(it.incarnation) == admitted))
+        self.is_disk_damaged
+            && !self.repairs_all_damage
+            && !(self.is_disk_new && sender.is_some_and(|it| Some(it.incarnation) == admitted))
     }
 
     /// Returns whether each input takes time to process.

@@ -160,7 +160,7 @@ impl Hosts {
             None => running.store.retry(&mut completed),
         };
         running.store.tree_mut().read_fault = None;
-        let TreeChanges { records, has_raft_rows } = running.store.tree_mut().changes.take().unwrap_or_default();
+        let TreeChanges { records, has_raft_rows, .. } = running.store.tree_mut().changes.take().unwrap_or_default();
         if committed.is_err() {
             return self.stop_writing(cx, node);
         }

@@ -5,8 +5,8 @@
 //! crash applies some prefix of those batches to the flushed map, chosen by the disk's random stream.
 //!
 //! Damage makes a range of rows unreadable. Every read of such a row fails, regardless of later writes and restarts,
-//! until the whole tree is replaced or the node writes off the loss. That deletes the rows, and uncovers those of an
-//! earlier table (`earlier_tables.rs`).
+//! until the whole tree is replaced or the node restores or writes off the rows. That deletes them, and uncovers those of
+//! an earlier table (`earlier_tables.rs`). Some damage spares half of the keys in its range, as a Bloom filter does.
 //!
 //! A [`ReadFault`] fails other reads, for as long as the host leaves it set. The tree does not report those rows as lost.
 //!
@@ -17,14 +17,15 @@ use super::blobs::{DamagedBlobs, is_blob, metadata_of};
 use super::earlier_tables::EarlierTables;
 use crate::oracle::RecordChange;
 use bytes::Bytes;
-use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
+use quorate_core::io::storage_op::{LostRows, Restored, SpanRows, Step, StoreError, WrittenOff};
 use quorate_core::storage::store::{MapTree, Piece, Tree, TreeBatch};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_core::types::shared::Shared;
+use quorate_core::types::span::{Span, successor};
 use quorate_core::types::version::Record;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -40,6 +41,11 @@ pub(crate) struct SimTree {
     damaged_blobs: DamagedBlobs,
     /// The losses that the node has written off, each with its log position.
     written_off: Vec<(LogPosition, WrittenOff)>,
+    /// The same for the spans that it has restored.
+    restored: Vec<(LogPosition, Restored)>,
+    /// Set only while the store applies a restore.
+    #[serde(skip)]
+    before_restore: Option<Box<SimTree>>,
     /// Set only while the store applies a synced batch.
     #[serde(skip)]
     pub(crate) changes: Option<TreeChanges>,
@@ -74,6 +80,8 @@ impl ReadFault {
 pub(crate) struct TreeChanges {
     pub(crate) records: Vec<RecordChange>,
     pub(crate) has_raft_rows: bool,
+    /// The rows that a restore has uncovered. What they hold was never readable, so it may go.
+    uncovered: BTreeSet<Row>,
 }
 
 /// A range of unreadable rows.
@@ -82,8 +90,33 @@ struct Damage {
     number: u32,
     first: Row,
     last: Row,
-    /// The rows that take their place when the loss is written off.
+    /// The first and the last encoded key of each part that has not been restored.
+    parts: Vec<[Bytes; 2]>,
+    /// Selects the data rows that are known not to be lost.
+    filter: Option<u64>,
+    /// The rows that take their place when the loss ends.
     stale: Vec<(Row, RowValue)>,
+}
+
+impl Damage {
+    fn has_lost(&self, row: &Row) -> bool {
+        let is_spared = |seed| row.range.kind == RowKind::Data && xxh3_64_with_seed(&row.key, seed).is_multiple_of(2);
+        (&self.first..=&self.last).contains(&row)
+            && self.overlaps(&Span::of_row(row))
+            && !self.filter.is_some_and(is_spared)
+    }
+
+    fn overlaps(&self, span: &Span) -> bool {
+        let mut parts = self.parts.iter().filter_map(|part| Span::between(span.range, part.each_ref()));
+        (self.first.range..=self.last.range).contains(&span.range)
+            && parts.any(|part| part.intersection(span).is_some())
+    }
+
+    fn restore(&mut self, Restored { up_to, span }: &Restored) {
+        if self.number <= *up_to {
+            self.parts = self.parts.drain(..).flat_map(|part| span.remove_from(part)).collect();
+        }
+    }
 }
 
 impl SimTree {
@@ -129,12 +162,13 @@ impl SimTree {
             0 => Vec::new(),
             choice => self.earlier.rows(choice > 1, &first, &last),
         };
-        self.add_damage(first, last, stale);
+        let filter = Some(self.applied().0).filter(|seed| seed.is_multiple_of(3) && first != last);
+        self.add_damage(first, last, filter, stale);
     }
 
-    fn add_damage(&mut self, first: Row, last: Row, stale: Vec<(Row, RowValue)>) {
-        let number = self.damaged.len() as u32;
-        self.damaged.push(Damage { number, first, last, stale });
+    fn add_damage(&mut self, first: Row, last: Row, filter: Option<u64>, stale: Vec<(Row, RowValue)>) {
+        let (number, parts) = (self.damaged.len() as u32, vec![[first.encode(), last.encode()]]);
+        self.damaged.push(Damage { number, first, last, parts, filter, stale });
     }
 
     /// Returns whether a row has readable values that are kept apart from it.
@@ -172,25 +206,58 @@ impl SimTree {
         self.damaged.iter().filter(move |damage| !range.kind.is_own() && !is_written_off(damage))
     }
 
-    /// Returns the rows of earlier tables that a write-off makes readable.
-    pub(crate) fn uncovered_by(&self, off: &WrittenOff) -> BTreeMap<&Row, &RowValue> {
-        let mut uncovered = BTreeMap::new();
-        for &(group, partition) in &off.partitions {
-            let known = self.active_damage(RowRange::data(group, partition)).filter(|lost| lost.number <= off.up_to);
-            let stale = known.flat_map(|lost| &lost.stale).map(|(row, value)| (row, value));
-            uncovered.extend(stale.filter(|(row, _)| (row.range.group, row.range.partition) == (group, partition)));
+    /// Returns the rows of a span that the losses up to a number have hit, each with what it holds once they end.
+    pub(crate) fn remains(&self, span: &Span, up_to: u32) -> BTreeMap<Row, Option<RowValue>> {
+        let mut remains = BTreeMap::new();
+        for lost in self.active_damage(span.range).filter(|lost| lost.number <= up_to && lost.overlaps(span)) {
+            let current = self.live.rows(span.range).map(|(key, _)| (span.range.row(key.clone()), None));
+            let stale = lost.stale.iter().map(|(row, value)| (row.clone(), Some(value.clone())));
+            let is_hit = |row: &Row| row.range == span.range && span.contains(&row.key) && lost.has_lost(row);
+            remains.extend(current.chain(stale).filter(|(row, _)| is_hit(row)));
         }
-        uncovered
+        remains
+    }
+
+    /// Like [`Self::remains`], for a step that ends losses.
+    pub(crate) fn uncovered_by(&self, step: &Step) -> BTreeMap<Row, Option<RowValue>> {
+        match step {
+            Step::WriteOff(off) => self.remains_of_partitions(off),
+            Step::Restore(restored) => self.remains(&restored.span, restored.up_to),
+            _ => BTreeMap::new(),
+        }
+    }
+
+    fn remains_of_partitions(&self, off: &WrittenOff) -> BTreeMap<Row, Option<RowValue>> {
+        let ranges = off
+            .partitions
+            .iter()
+            .flat_map(|&(group, partition)| RowKind::ALL.map(|kind| RowRange { kind, group, partition }));
+        ranges.flat_map(|range| self.remains(&Span::whole(range), off.up_to)).collect()
+    }
+
+    /// Replaces lost rows with their remains. A real tree advances its position only with the next batch.
+    fn uncover(&mut self, remains: BTreeMap<Row, Option<RowValue>>) {
+        let keys = |value: Option<&RowValue>| {
+            i64::from(value.and_then(RowValue::record).is_some_and(|held| !held.is_deleted()))
+        };
+        let data = remains.iter().filter(|(row, _)| row.range.kind == RowKind::Data);
+        let keys_more = data.map(|(row, value)| keys(value.as_ref()) - keys(self.live.value(row))).sum();
+        let batch = TreeBatch { rows: remains.into_iter().collect(), applied: self.live.applied(), keys_more };
+        self.apply(batch).expect("a simulated tree applies every batch");
     }
 
     /// Returns whether a row is unreadable.
     pub(crate) fn is_damaged(&self, row: &Row) -> bool {
-        !self.damaged.is_empty() && self.active_damage(row.range).any(|lost| lost.first <= *row && *row <= lost.last)
+        !self.damaged.is_empty() && self.active_damage(row.range).any(|lost| lost.has_lost(row))
     }
 
     /// Returns whether any part of `range` is unreadable.
     pub(crate) fn is_damaged_in(&self, range: RowRange) -> bool {
-        self.active_damage(range).any(|lost| lost.first.range <= range && range <= lost.last.range)
+        self.is_damaged_within(&Span::whole(range))
+    }
+
+    pub(crate) fn is_damaged_within(&self, span: &Span) -> bool {
+        self.active_damage(span.range).any(|lost| lost.overlaps(span))
     }
 
     /// Returns whether any part of `range` has ever been unreadable.
@@ -234,6 +301,11 @@ impl SimTree {
         self.earlier.on_rolled_back(&self.live);
         let applied = self.live.applied();
         self.written_off.retain(|(at, _)| *at <= applied);
+        self.restored.retain(|(at, _)| *at <= applied);
+        for lost in &mut self.damaged {
+            lost.parts = vec![[lost.first.encode(), lost.last.encode()]];
+            self.restored.iter().for_each(|(_, restored)| lost.restore(restored));
+        }
     }
 
     fn flush(&mut self, count: usize) {
@@ -263,9 +335,12 @@ impl SimTree {
         if let Some(error) = self.read_fault.as_deref().and_then(error_of) {
             return Err(error);
         }
-        match !self.damaged.is_empty()
-            && self.active_damage(range).any(|lost| is_after_start(&lost.last) && is_before_end(&lost.first))
-        {
+        let read = || Span {
+            range,
+            from: after.map_or_default(|after| successor(after)),
+            to: piece.resume.as_deref().map(successor),
+        };
+        match !self.damaged.is_empty() && self.is_damaged_within(&read()) {
             true => Err(StoreError::Corrupt),
             false => Ok(piece),
         }
@@ -298,14 +373,35 @@ impl Tree for SimTree {
         Ok(piece)
     }
 
+    fn scan_span(&self, span: &Span, wanted: SpanRows, bytes_max: u32) -> Result<Piece, StoreError> {
+        let stored = self.live.rows(span.range).map(|(key, value)| (span.range.row(key.clone()), Some(value.clone())));
+        let mut rows: BTreeMap<Row, Option<RowValue>> = stored.filter(|(row, _)| span.contains(&row.key)).collect();
+        rows.extend(self.remains(span, u32::MAX));
+
+        let mut piece = Piece::default();
+        for (row, value) in rows.into_iter().filter_map(|(row, value)| Some((row, value?))) {
+            let (whole_bytes, metadata) = (value.bytes(), metadata_of(span.range.kind, value));
+            let omitted_bytes = (whole_bytes - metadata.bytes()) as u64;
+            if piece.push_metadata(row.key, metadata, omitted_bytes, bytes_max) {
+                break;
+            }
+        }
+        if wanted == SpanRows::All && self.is_damaged_within(&span.before(piece.resume.as_deref().map(successor))) {
+            return Err(StoreError::Corrupt);
+        }
+
+        piece.rows.retain(|(key, _)| self.is_damaged(&span.range.row(key.clone())) == (wanted == SpanRows::Remains));
+        Ok(piece)
+    }
+
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         if let Some(changes) = &mut self.changes {
             let record = |value: Option<&RowValue>| value.and_then(RowValue::record).cloned();
             for (row, value) in &batch.rows {
                 changes.has_raft_rows |= matches!(row.range.kind, RowKind::Config | RowKind::Fact);
                 if matches!(row.range.kind, RowKind::Data | RowKind::Hint) {
-                    let (before, after) = (record(self.live.value(row)), record(value.as_ref()));
-                    changes.records.push(RecordChange { row: row.clone(), before, after });
+                    let before = record(self.live.value(row)).filter(|_| !changes.uncovered.remove(row));
+                    changes.records.push(RecordChange { row: row.clone(), before, after: record(value.as_ref()) });
                 }
             }
         }
@@ -325,45 +421,46 @@ impl Tree for SimTree {
     fn lost(&self) -> Vec<LostRows> {
         let is_active =
             |damage: &&Damage| !self.written_off.iter().any(|(_, off)| off.is_all && off.up_to >= damage.number);
-        let lost = |Damage { number, first, last, .. }: &Damage| LostRows {
-            number: *number,
-            first: first.encode(),
-            last: last.encode(),
-        };
-        self.damaged.iter().filter(is_active).map(lost).collect()
+        self.damaged.iter().filter(is_active).flat_map(|lost| LostRows::of_parts(lost.number, &lost.parts)).collect()
     }
 
     fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
         for (first, last) in spans.iter().cloned().map(RangeInclusive::into_inner) {
-            if !self.active_damage(first.range).any(|lost| lost.first <= first && last <= lost.last) {
-                self.add_damage(first, last, Vec::new());
+            let includes = |lost: &Damage| {
+                let is_within = lost.parts.iter().any(|part| part[0] <= first.encode() && last.encode() <= part[1]);
+                is_within && (lost.filter.is_none() || first == last && lost.has_lost(&first))
+            };
+            if !self.active_damage(first.range).any(includes) {
+                self.add_damage(first, last, None, Vec::new());
             }
         }
         Ok(())
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
-        let mut changed = BTreeMap::new();
-        for kind in RowKind::ALL {
-            for &(group, partition) in &off.partitions {
-                let range = RowRange { kind, group, partition };
-                let rows = self.live.rows(range).map(|(key, _)| range.row(key.clone()));
-                changed.extend(rows.filter(|row| self.is_damaged(row)).map(|row| (row, None)));
-            }
-        }
-        changed.extend(self.uncovered_by(off).into_iter().map(|(row, value)| (row.clone(), Some(value.clone()))));
-        let keys = |value: Option<&RowValue>| {
-            i64::from(value.and_then(RowValue::record).is_some_and(|held| !held.is_deleted()))
-        };
-        let data = changed.iter().filter(|(row, _)| row.range.kind == RowKind::Data);
-        let key_count_delta = data.map(|(row, value)| keys(value.as_ref()) - keys(self.live.value(row))).sum();
+        self.uncover(self.remains_of_partitions(off));
         self.written_off.push((at, off.clone()));
-        self.apply(TreeBatch {
-            rows: changed.into_iter().collect(),
-            // A real tree advances its position only with the batch after a write-off.
-            applied: self.live.applied(),
-            keys_more: key_count_delta,
-        })
+        Ok(())
+    }
+
+    fn begin_restore(&mut self, restored: &Restored) {
+        let before = Box::new(self.clone());
+        let (remains, mut changes) = (self.remains(&restored.span, restored.up_to), self.changes.take());
+        changes.iter_mut().for_each(|changes| changes.uncovered.extend(remains.keys().cloned()));
+        self.uncover(remains);
+        self.changes = changes;
+        self.damaged.iter_mut().for_each(|lost| lost.restore(restored));
+        self.restored.push((LogPosition::ZERO, restored.clone()));
+        self.before_restore = Some(before);
+    }
+
+    fn end_restore(&mut self, at: Option<LogPosition>) -> Result<(), StoreError> {
+        let before = self.before_restore.take().expect("a restore ends after it has begun");
+        match (at, self.restored.last_mut()) {
+            (Some(at), Some((position, _))) => *position = at,
+            _ => *self = *before,
+        }
+        Ok(())
     }
 }
 

@@ -79,6 +79,7 @@ impl Fleet {
         own.serving_peers = serving_peers(hosts, &state, at).collect();
         let limits = node.write_limits();
         (own.is_disk_broken, own.is_slow) = (limits.broken_disks.contains(&me), limits.is_degraded(me));
+        own.lost_keys = node.lost_keys().map(ToString::to_string).collect();
         own.rebalances = hosts.config.moves_max > 0;
         own.leader = node.leader().1.map(|leader| self.name(leader));
         (own.supported_version, own.disk_version) = (versions.build, versions.disk);
@@ -140,7 +141,7 @@ impl Fleet {
                     mark_disk_damaged(cx, hosts, index(lost));
                 }
             }
-            Instruction::VoteAlone | Instruction::AcceptDataLoss => {
+            Instruction::VoteAlone | Instruction::AcceptDataLoss | Instruction::GiveUpLostKeys => {
                 self.survivors.extend((order.instruction == Instruction::VoteAlone).then_some(at));
                 cx.observe(Observation::DataLossAccepted { node: at })
             }
@@ -148,6 +149,7 @@ impl Fleet {
         }
         match action {
             Action::Propose(change) => hosts.feed_input(cx, at, Input::Propose { change }),
+            Action::GiveUpLostKeys => hosts.feed_input(cx, at, Input::GiveUpLostKeys),
             Action::Rejoin => start_empty(cx, hosts, at),
             Action::RaiseDiskVersion(version) => {
                 self.has_begun_upgrade = true;

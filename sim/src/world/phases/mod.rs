@@ -138,7 +138,7 @@ impl Phase {
                 let extended = cx.plan.shape.phases.live_within.map(|within| excused_until.saturating_add(within));
                 let deadline = deadline.max(extended.unwrap_or(0));
                 let awaited_expiry = chain_log::awaited_expiry(cx);
-                let awaited_repair = hosts.awaited_repair(cx, service);
+                let awaited_repair = awaited_repair(cx, hosts, service);
                 let is_settled = awaited_repair.is_none() && is_ready(cx, clients, hosts) && service.is_done(hosts);
                 let is_settled = is_settled && !(0..hosts.len()).any(|node| hosts.has_unreported_damage(node));
                 if is_settled && awaited_expiry.is_none() {
@@ -323,12 +323,21 @@ impl Phase {
 }
 
 /// Describes what a healed cluster has yet to do, and names the rule that requires it.
-fn awaited_event(cx: &Context, repair: Option<(usize, usize)>, expiry: Option<usize>) -> (Property, String) {
+fn awaited_event(cx: &Context, repair: Option<(Property, String)>, expiry: Option<usize>) -> (Property, String) {
     match (repair, expiry) {
-        (Some((node, key)), _) => {
-            (Property::ValueRepair, format!("{} repaired its value of {}", node_id_at(node), cx.keys[key].name))
-        }
+        (Some(repair), _) => repair,
         (None, Some(key)) => (Property::ChainSweep, format!("the overdue value of {} was deleted", cx.keys[key].name)),
         (None, None) => (Property::Liveness, "all operations ended and all nodes were serving".to_owned()),
     }
+}
+
+/// Describes a repair of damaged data that has yet to end.
+fn awaited_repair(cx: &mut Context, hosts: &mut Hosts, service: &ConfigService) -> Option<(Property, String)> {
+    let (rows, value) = (hosts.awaited_range_repair(cx, &service.cluster), hosts.awaited_repair(cx, service));
+    let rows = rows.map(|(node, at)| {
+        (Property::RangeRepair, format!("{} restored its lost rows of {} {}", node_id_at(node), at.group, at.id))
+    });
+    rows.or(value.map(|(node, key)| {
+        (Property::ValueRepair, format!("{} repaired its value of {}", node_id_at(node), cx.keys[key].name))
+    }))
 }

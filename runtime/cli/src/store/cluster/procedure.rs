@@ -207,6 +207,7 @@ fn encode(instruction: &Instruction) -> Vec<String> {
         Instruction::RemoveLost(name) => words(&["Q.REMOVE", name, "LOST"]),
         Instruction::VoteAlone => words(&["Q.RECOVER", "ALONE"]),
         Instruction::AcceptDataLoss => words(&["Q.RECOVER", "COPIES"]),
+        Instruction::GiveUpLostKeys => words(&["Q.RECOVER", "KEYS"]),
         Instruction::RaiseDiskVersion(version) => words(&["Q.UPGRADE", &version.0.to_string()]),
         Instruction::Amend(amendment, planned_at) => {
             words(&["Q.AMEND", &planned_at.0.to_string(), &serde_json::json!(amendment).to_string()])

@@ -31,6 +31,9 @@ const REPAIR_WITHIN: Duration = Duration::from_secs(30);
 ///
 /// Never do this while the other members may still be running somewhere: that would split the cluster in two.
 ///
+/// It also gives up the keys that are damaged on every replica, which `quorate cluster status` names. If nothing else
+/// is wrong, it changes nothing else.
+///
 /// Exits with 0 when every replica is in sync, and with 75 if they are not in time. It is safe to run again.
 #[derive(Args, Debug)]
 pub(crate) struct Recover {

@@ -77,6 +77,7 @@ fn read_node(entry: &NodeDetails, epoch: Epoch) -> Option<NodeReport> {
     node.pending_voters = entry.pending_voters.iter().copied().map(NodeId).collect();
     node.serving_peers = entry.serving_peers.iter().copied().map(NodeId).collect();
     node.rebuilding = entry.rebuilding;
+    node.lost_keys = entry.lost_keys.clone();
     node.is_disk_full = entry.problems.iter().any(|problem| problem.starts_with(AlarmKind::DiskFull.label()));
     (node.is_disk_broken, node.is_slow) = (entry.is_disk_broken, entry.is_slow);
     // No setting of a server turns the rebalancer off.

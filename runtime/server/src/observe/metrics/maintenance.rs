@@ -18,6 +18,9 @@ pub(crate) struct MaintenanceStatus {
     pub(crate) gc_lag: Duration,
     pub(crate) expiry_lag: Duration,
     pub(crate) damaged_values: usize,
+    pub(crate) damaged_partitions: usize,
+    /// Describes the first ranges of keys that have no intact copy.
+    pub(crate) lost_keys: Vec<String>,
     pub(crate) compaction_failures: Vec<String>,
     /// The names of the members that GC waits for.
     pub(crate) gc_blocked_by: Vec<String>,
@@ -52,6 +55,11 @@ impl Metrics {
 }
 
 impl MaintenanceStatus {
+    /// Returns whether the node has lost rows, and needs no operator to get them back.
+    pub(crate) fn is_restoring_rows(&self) -> bool {
+        self.damaged_partitions > 0 && self.lost_keys.is_empty()
+    }
+
     /// Returns the lines that `quorate cluster status` shows for this node.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
         let gc = (self.tombstones > 0 && !self.gc_blocked_by.is_empty()).then(|| {
@@ -74,7 +82,10 @@ impl MaintenanceStatus {
         let damage = (self.damaged_values > 0).then(|| {
             format!("damaged values that wait for an intact replica: {}", grouped(self.damaged_values as u64))
         });
-        gc.into_iter().chain(lags).chain(damage).chain(rebuild)
+        let repair = self.is_restoring_rows().then(|| {
+            format!("replicas whose lost rows are being restored: {}", grouped(self.damaged_partitions as u64))
+        });
+        gc.into_iter().chain(lags).chain(damage).chain(repair).chain(rebuild)
     }
 }
 

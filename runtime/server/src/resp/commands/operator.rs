@@ -38,7 +38,8 @@ pub(super) fn recover(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
     match &request.arg(1).to_ascii_lowercase()[..] {
         b"alone" => carry_out(exchange, &Instruction::VoteAlone),
         b"copies" => carry_out(exchange, &Instruction::AcceptDataLoss),
-        _ => exchange.error("ERR syntax error: Q.RECOVER ALONE|COPIES"),
+        b"keys" => carry_out(exchange, &Instruction::GiveUpLostKeys),
+        _ => exchange.error("ERR syntax error: Q.RECOVER ALONE|COPIES|KEYS"),
     }
 }
 
@@ -87,10 +88,8 @@ fn has_option(request: &Request<'_>, option: &[u8]) -> Option<bool> {
 /// `OK` only means that the instruction was accepted; the outcome shows in the cluster's status.
 fn carry_out(exchange: &mut Exchange, instruction: &Instruction) {
     match exchange.endpoint.cluster.carry_out(instruction) {
-        Ok(proposal) => {
-            if proposal.is_some() {
-                exchange.endpoint.proposes.replace(proposal);
-            }
+        Ok(input) => {
+            exchange.endpoint.inputs.borrow_mut().extend(input);
             exchange.reply(|writer| writer.ok());
         }
         Err(refusal) => refuse(exchange, &refusal.to_string()),

@@ -7,6 +7,7 @@ use crate::resp::glob::matches;
 use crate::resp::step::write_time;
 use crate::security::{CLIENT_KEEPALIVE, Right};
 use crate::service::{ServiceError, checks, client_ids};
+use quorate_core::Input;
 use quorate_core::cluster::Change;
 
 /// Handles `PING`.
@@ -58,8 +59,7 @@ pub(super) fn epoch(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
             if let Err(error) = exchange.auth.authorize(Right::Admin) {
                 return exchange.error(error);
             }
-            // A proposal that is already pending advances the epoch too, so keep it.
-            exchange.endpoint.proposes.borrow_mut().get_or_insert(Change::Nothing);
+            exchange.endpoint.inputs.borrow_mut().push(Input::Propose { change: Change::Nothing });
         }
         _ => return exchange.error("ERR syntax error: Q.EPOCH [NEXT]"),
     }
@@ -79,7 +79,7 @@ pub(super) fn register(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
 
 /// Handles `Q.REPAIR`.
 pub(super) fn repair(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
-    exchange.endpoint.wants_comparison.set(true);
+    exchange.endpoint.inputs.borrow_mut().push(Input::Compare);
     exchange.reply(|writer| writer.ok());
 }
 

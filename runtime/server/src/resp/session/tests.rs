@@ -300,27 +300,14 @@ fn quorate_commands_report_versions_and_levels() {
 }
 
 #[test]
-fn q_repair_signals_the_driver_once() {
+fn operator_commands_reach_the_node_once_and_in_order() {
+    use quorate_core::Input;
     let mut test = TestSession::new();
-    let take_repair_request = |test: &TestSession| test.session.exchange.endpoint.wants_comparison.take();
-    assert!(!take_repair_request(&test));
-    assert_eq!(
-        (test.run("q.repair"), take_repair_request(&test), take_repair_request(&test)),
-        ("+OK".to_owned(), true, false)
-    );
-}
+    let replies = ["q.epoch", "q.repair", "q.epoch next"].map(|command| test.run(command));
+    assert_eq!(replies, [":1", "+OK", ":1"]);
 
-#[test]
-fn q_epoch_next_proposes_a_no_op() {
-    let mut test = TestSession::new();
-    let proposed = |test: &TestSession| test.session.exchange.endpoint.proposes.take();
-    assert_eq!((test.run("q.epoch"), proposed(&test)), (":1".to_owned(), None));
-    assert_eq!((test.run("q.epoch next"), proposed(&test)), (":1".to_owned(), Some(Change::Nothing)));
-    // A pending real proposal is not replaced by the no-op.
-    let leaves = Change::Leave { node: NodeId(3), is_lost: false };
-    test.session.exchange.endpoint.proposes.replace(Some(leaves.clone()));
-    test.run("q.epoch next");
-    assert_eq!(proposed(&test), Some(leaves));
+    let inputs = test.session.exchange.endpoint.inputs.take();
+    assert!(matches!(inputs[..], [Input::Compare, Input::Propose { change: Change::Nothing }]), "{inputs:?}");
     assert!(test.run("q.epoch last").starts_with("-ERR syntax error"));
 }
 

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::io::storage_op::LostRows;
+use quorate_core::io::storage_op::{LostRows, Restored};
 use quorate_core::storage::store::Tree;
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowValue};
 
 use super::recount::{CountJob, CountResult, Recount};
 use super::{LsmTree, format_row, lost_row};
+use crate::alarms::AlarmKind;
 use crate::tree::fault::Fault;
 use crate::tree::loss::LostRange;
 use crate::tree::metadata_backup::MetadataBackup;
@@ -40,11 +41,41 @@ impl LsmTree {
         lost.retain(|loss| self.lost.values().all(|known| known != loss));
         let numbers = self.add_lost(lost)?;
         self.forget_prefetched();
+        self.forget_cached_rows();
         self.recount = Some(Recount::new());
 
         let own = self.metadata_rows().into_iter().map(|(name, value)| (name, Some(value)));
         self.backend.write(&mut own.chain([format_row(), self.applied_row()]), self.applied)?;
         Ok(self.lost().into_iter().filter(|rows| numbers.contains(&rows.number)).collect())
+    }
+
+    /// Ends the loss of a span, in memory only.
+    pub(super) fn uncover(&mut self, Restored { up_to, span }: &Restored) {
+        self.lost_before_restore = Some(Arc::clone(&self.lost));
+        Arc::make_mut(&mut self.lost).range_mut(..=up_to).for_each(|(_, loss)| loss.restore(span));
+    }
+
+    /// Stores what [`Self::uncover`] has changed at position `at`, or undoes it.
+    pub(super) fn keep_uncovered(&mut self, at: Option<LogPosition>) -> Result<(), Fault> {
+        let before = self.lost_before_restore.take().expect("a restore ends after it has begun");
+        let Some(at) = at else {
+            self.lost = before;
+            return Ok(());
+        };
+
+        let changed = || self.lost.iter().filter(|(number, loss)| before[number].parts() != loss.parts());
+        for (_, loss) in changed() {
+            if self.lost.values().all(|other| other.file != loss.file || other.parts().is_empty()) {
+                self.alarms.clear_at(AlarmKind::Damaged, &loss.file);
+            }
+        }
+        self.backend.write(&mut changed().map(lost_row).map(|(name, value)| (name, Some(value))), at)
+    }
+
+    /// Forgets the cached rows. They may include lost ones, and a repair would then see no reason to write those.
+    pub(super) fn forget_cached_rows(&mut self) {
+        self.cache.get_mut().forget_records();
+        self.expiry_fronts.take();
     }
 
     /// Returns the numbers of the new ranges.

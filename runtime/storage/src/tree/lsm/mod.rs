@@ -44,9 +44,10 @@ use lsm_tree::config::{
     BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
 };
 use lsm_tree::{AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
-use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
+use quorate_core::io::storage_op::{LostRows, Restored, SpanRows, StoreError, WrittenOff};
 use quorate_core::storage::store::{HashUpdate, Piece, Tree, TreeBatch};
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::span::Span;
 use quorate_core::types::version::Record;
 
 use super::backend::{Backend, RowSink, Rows};
@@ -116,6 +117,8 @@ pub struct LsmTree {
     metadata_rows: BTreeMap<Row, Bytes>,
     /// The lost ranges, by id.
     lost: Arc<BTreeMap<u32, LostRange>>,
+    /// The same before the restore that is being applied.
+    lost_before_restore: Option<Arc<BTreeMap<u32, LostRange>>>,
     /// The number of keys that have a value.
     keys: u64,
     expiring: ExpiringKeys,
@@ -171,6 +174,7 @@ impl LsmTree {
             alarms: alarms.clone(),
             metadata_rows: BTreeMap::new(),
             lost: Arc::default(),
+            lost_before_restore: None,
             keys: keys.unwrap_or(0),
             expiring: expiring.unwrap_or_default(),
             cache: RefCell::new(RowCache::new(options.record_cache_bytes)),
@@ -540,6 +544,11 @@ impl Tree for LsmTree {
         Ok(piece)
     }
 
+    fn scan_span(&self, span: &Span, rows: SpanRows, bytes_max: u32) -> Result<Piece, StoreError> {
+        let snapshot = self.snapshot();
+        snapshot.read_page(snapshot.open_span(span.clone(), rows), bytes_max)
+    }
+
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         self.apply_with_hashes(batch, &mut [])
     }
@@ -601,12 +610,7 @@ impl Tree for LsmTree {
     }
 
     fn lost(&self) -> Vec<LostRows> {
-        let lost = |(&number, loss): (&u32, &LostRange)| LostRows {
-            number,
-            first: loss.first.clone(),
-            last: loss.last.clone(),
-        };
-        self.lost.iter().map(lost).collect()
+        self.lost.iter().flat_map(|(number, loss)| LostRows::of_parts(*number, loss.parts())).collect()
     }
 
     fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], at: LogPosition) -> Result<(), StoreError> {
@@ -633,9 +637,7 @@ impl Tree for LsmTree {
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
-        // These may still have the lost rows, and a rebuild would then see no reason to write them.
-        self.cache.get_mut().forget_records();
-        self.expiry_fronts.take();
+        self.forget_cached_rows();
 
         let mut lost = BTreeMap::clone(&self.lost);
         let affected: Vec<u32> = lost.range(..=off.up_to).map(|(number, _)| *number).collect();
@@ -653,6 +655,14 @@ impl Tree for LsmTree {
         self.backend.write(&mut rows, at).map_err(|_| StoreError::Io)?;
         self.lost = Arc::new(lost);
         Ok(())
+    }
+
+    fn begin_restore(&mut self, restored: &Restored) {
+        self.uncover(restored);
+    }
+
+    fn end_restore(&mut self, at: Option<LogPosition>) -> Result<(), StoreError> {
+        self.keep_uncovered(at).map_err(|_| StoreError::Io)
     }
 }
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::io::storage_op::StoreError;
+use quorate_core::io::storage_op::{SpanRows, StoreError};
 use quorate_core::storage::store::Piece;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::span::{Span, successor};
 
 use super::expiry_front::Front;
 use super::{Detail, Prefetched, decode, end_of_prefix};
@@ -41,6 +42,8 @@ pub(crate) struct Cursor {
     from: BytesMut,
     rows: Result<MetadataRows, Fault>,
     detail: ScanDetail,
+    /// The bounds and the wanted rows, if it is the scan of a span.
+    span: Option<(Span, SpanRows)>,
 }
 
 impl TreeSnapshot {
@@ -86,7 +89,20 @@ impl TreeSnapshot {
                 self.backend.scan_metadata(&from, &to, self.position)
             }
         };
-        Cursor { range, from, rows, detail }
+        Cursor { range, from, rows, detail, span: None }
+    }
+
+    /// Like [`Self::open`], for `Tree::scan_span`.
+    pub(crate) fn open_span(&self, span: Span, wanted: SpanRows) -> Cursor {
+        let [from, to] = span.encoded();
+        let rows = self.backend.scan_metadata(&from, &to, self.position);
+        Cursor {
+            range: span.range,
+            from: from.into(),
+            rows,
+            detail: ScanDetail::MetadataForStep,
+            span: Some((span, wanted)),
+        }
     }
 
     /// Returns the known entries of an expiry index, and then the others.
@@ -101,7 +117,7 @@ impl TreeSnapshot {
     /// Reads the first page of a cursor of this snapshot.
     pub(crate) fn read_page(
         &self,
-        Cursor { range, from, rows, detail }: Cursor,
+        Cursor { range, from, rows, detail, span }: Cursor,
         bytes_max: u32,
     ) -> Result<Piece, StoreError> {
         let read = |rows: MetadataRows| {
@@ -124,11 +140,29 @@ impl TreeSnapshot {
         let mut to = range.encode().to_vec();
         to.resize(to.len() + Row::KEY_BYTES_MAX, 0xff);
         let piece = rows.and_then(read).map_err(|fault| on_read_failure(&*self.backend, [&from, &to], &fault))??;
+        if let Some((span, wanted)) = span {
+            return self.select(piece, &span, wanted);
+        }
         let to = piece.resume.as_ref().map_or(to, |resume| range.row(resume.clone()).encode().to_vec());
         match self.lost.values().any(|loss| loss.affects(range, &from, &to)) {
             true => Err(StoreError::Corrupt),
             false => Ok(piece),
         }
+    }
+
+    /// Keeps the wanted rows of the first page of a span.
+    fn select(&self, mut piece: Piece, span: &Span, wanted: SpanRows) -> Result<Piece, StoreError> {
+        let examined = span.before(piece.resume.as_deref().map(successor));
+        let losses: Vec<&LostRange> = self.lost.values().filter(|loss| loss.affects_span(&examined)).collect();
+        if wanted == SpanRows::All && !losses.is_empty() {
+            return Err(StoreError::Corrupt);
+        }
+
+        piece.rows.retain(|(key, _)| {
+            let name = span.range.row(key.clone()).encode();
+            losses.iter().any(|loss| loss.affects(span.range, &name, &name)) == (wanted == SpanRows::Remains)
+        });
+        Ok(piece)
     }
 
     /// Reads the metadata from `first` to `last`, which are in one range, unless they have more than `bytes_max` bytes.

@@ -191,8 +191,8 @@ pub(super) const ROWS: &[Command] = &[
         Admin(operator::recover),
         NO_KEY,
         "quorate",
-        "Forces recovery after a loss beyond the cluster's fault tolerance: ALONE|COPIES. `quorate cluster recover` \
-         runs both steps in order.",
+        "Forces recovery after a loss beyond the cluster's fault tolerance: ALONE|COPIES|KEYS. `quorate cluster recover` \
+         runs the steps that are needed.",
     ),
     row(
         "q.rejoin",
