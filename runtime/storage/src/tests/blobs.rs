@@ -20,6 +20,7 @@ use crate::directory::read_only::TreeView;
 use crate::tests::manual_tree::{AMPLE, spare};
 use crate::tests::{TestStore, next_manifest, with_library};
 use crate::tree::backend::{CompactionJob, Progress};
+use crate::tree::builtin::Levels;
 use crate::tree::lsm::{LsmOptions, LsmTree, ScanDetail};
 use crate::tree::table_index;
 
@@ -59,6 +60,10 @@ fn blob_files(folder: &Path) -> Vec<PathBuf> {
 
 fn blob_bytes(folder: &Path) -> u64 {
     blob_files(folder).iter().filter_map(|path| fs::metadata(path).ok()).map(|file| file.blocks() * 512).sum()
+}
+
+fn table_bytes(folder: &Path) -> u64 {
+    with_library(folder, |tree| Levels::of(&tree).unwrap().bytes())
 }
 
 fn flip(path: &Path, at: u64) {
@@ -150,7 +155,7 @@ fn values_of_any_size_are_read_back_from_old_tables_and_blob_files() {
     }
     let tree = tree.reopen();
     assert_eq!(fs::metadata(&blob_files(tree.folder.path())[0]).unwrap().modified().unwrap(), written);
-    assert_eq!(tree.tree.table_bytes(), with_library(tree.folder.path(), |tree| tree.disk_space()) + tree.bytes());
+    assert_eq!(tree.tree.table_bytes(), table_bytes(tree.folder.path()) + tree.bytes());
     let view = TreeView::of(&tree.folder.path().join("tree")).unwrap();
     for reader in [&tree.tree, &LsmTree::open(view.folder(), &OPTIONS, &tree.alarms).unwrap()] {
         for key in (0..10).chain(60..80) {
@@ -181,10 +186,7 @@ fn space_of_dead_blobs_returns_after_a_flush_without_free_space() {
     tree.write((0..KEYS).map(|key| (key, None)));
     tree.flush();
     tree.reclaim();
-    assert_eq!(
-        (blob_files(tree.folder.path()), tree.tree.table_bytes()),
-        (vec![], with_library(tree.folder.path(), |tree| tree.disk_space()))
-    );
+    assert_eq!((blob_files(tree.folder.path()), tree.tree.table_bytes()), (vec![], table_bytes(tree.folder.path())));
     tree.tree.backend().scrub(Duration::ZERO);
     assert_eq!(tree.alarms.active(), []);
 }

@@ -17,6 +17,7 @@ mod replay;
 mod rocks;
 mod scrub;
 mod small_files;
+mod space;
 mod stale_blocks;
 mod table_repair;
 

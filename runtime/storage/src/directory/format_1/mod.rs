@@ -22,6 +22,7 @@ use quorate_core::types::version::Record;
 
 use super::read_only::LogView;
 use crate::repair::recovery::{StartError, check_manifest, start_error};
+use crate::tree::builtin::Levels;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::lsm::{self, APPLIED_OF_FORMAT_1, FORMAT_ROW, LsmOptions};
 use crate::tree::metadata_backup::POSITION_MAX;
@@ -70,7 +71,8 @@ impl OldStore {
             Some(row) => postcard::from_bytes(&row).map_err(|_| self.damaged("the node's state cannot be decoded"))?,
             None => Facts::default(),
         };
-        let (mut records, mut bytes) = (self.tree.approximate_len() as u64, self.tree.disk_space());
+        let mut records = self.tree.approximate_len() as u64;
+        let mut bytes = catch_faults(|| Levels::of(&self.tree)).map_err(|fault| self.failed(fault))?.bytes();
         let wal::Recovered { last, lost, .. } = self.replay(|operand| {
             match operand {
                 Operand::Fact(fact) => facts.apply(fact),

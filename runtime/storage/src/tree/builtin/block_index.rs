@@ -9,7 +9,7 @@ use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{BlockHandle, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{Error, Result, Slice};
 
-use super::table::{FilterHandle, Table};
+use super::table::{FilterHandle, Metadata, Table};
 
 /// The filters of a loss are kept in memory, and written with every flush.
 const FILTER_BYTES_MAX: u32 = 32 << 10;
@@ -18,8 +18,8 @@ const FILTER_BYTES_MAX: u32 = 32 << 10;
 pub(super) struct BlockIndex<'a> {
     table: &'a Table,
     top: Vec<KeyedBlockHandle>,
-    /// The partitions that have been read, by their offset.
-    partitions: BTreeMap<u64, Vec<KeyedBlockHandle>>,
+    /// The partitions that have been read, by their position.
+    partitions: BTreeMap<usize, Vec<KeyedBlockHandle>>,
 }
 
 impl<'a> BlockIndex<'a> {
@@ -27,27 +27,40 @@ impl<'a> BlockIndex<'a> {
         Ok(Self { table, top: entries(&table.top_index()?), partitions: BTreeMap::new() })
     }
 
-    /// Returns the last key of the data block at `offset`, or of the last one if the offset is beyond it.
+    /// Returns the last key of the data block that accounts for the byte at `offset` of the table's disk space.
     pub(super) fn key_near(&mut self, offset: u64) -> Result<Slice> {
-        let is_reached = |block: &KeyedBlockHandle| *block.offset() <= offset;
-        let key_in = |blocks: &[KeyedBlockHandle]| {
-            blocks[..blocks.partition_point(is_reached)].last().map(|block| block.end_key().clone())
-        };
-        if !self.table.is_index_partitioned() {
-            return key_in(&self.top).ok_or(Error::Unrecoverable);
-        }
-        let (mut partitions, mut found) = (&self.top[..], None);
-        while let (before, [middle, after @ ..]) = partitions.split_at(partitions.len() / 2) {
-            let blocks = match self.partitions.entry(*middle.offset()) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unread) => unread.insert(entries(&self.table.read_index(*middle.as_ref())?)),
-            };
-            match key_in(blocks) {
-                Some(key) => (partitions, found) = (after, Some(key)),
-                None => partitions = before,
+        let Metadata { data_bytes, disk_bytes, .. } = self.table.metadata;
+        let Some(beyond_data) = offset.checked_sub(data_bytes) else { return self.key_of_block_at(offset) };
+
+        // The rest is mostly the index, whose partitions have about the same size.
+        let (rest, scaled) = (disk_bytes - data_bytes, beyond_data * self.top.len() as u64);
+        let blocks = self.blocks_of((scaled / rest) as usize)?;
+        Ok(blocks[(scaled % rest * blocks.len() as u64 / rest) as usize].end_key().clone())
+    }
+
+    fn key_of_block_at(&mut self, offset: u64) -> Result<Slice> {
+        let (mut positions, mut found) = (0..self.top.len(), None);
+        while !positions.is_empty() {
+            let middle = positions.start.midpoint(positions.end);
+            let blocks = self.blocks_of(middle)?;
+            match blocks[..blocks.partition_point(|block| *block.offset() <= offset)].last() {
+                Some(block) => (positions.start, found) = (middle + 1, Some(block.end_key().clone())),
+                None => positions.end = middle,
             }
         }
         found.ok_or(Error::Unrecoverable)
+    }
+
+    /// Returns the data blocks of the entry at this position of the top level.
+    fn blocks_of(&mut self, position: usize) -> Result<&[KeyedBlockHandle]> {
+        let entry = &self.top[position];
+        if !self.table.is_index_partitioned() {
+            return Ok(std::slice::from_ref(entry));
+        }
+        Ok(match self.partitions.entry(position) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unread) => unread.insert(entries(&self.table.read_index(*entry.as_ref())?)),
+        })
     }
 
     /// Returns the last key of each data block. For an unreadable partition, it returns only that of the last.

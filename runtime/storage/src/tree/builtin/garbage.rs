@@ -29,6 +29,8 @@ const SHORT_SPACE_BYTES: u64 = 320 << 20;
 const MERGED_BYTES_PER_FREED_BYTE: u64 = 8;
 /// A rewrite must free at least a block, or the fixed size of a table would pass for garbage.
 pub(super) const FREED_BYTES_MIN: u64 = 4 << 10;
+/// A table of this size may have only one data block, and so only one row that a sample can pick.
+const ONE_BLOCK_TABLE_BYTES: u64 = 8 << 10;
 /// Less garbage than this is not worth a flush.
 pub(crate) const GARBAGE_BYTES_MIN: u64 = 32 << 10;
 
@@ -88,8 +90,8 @@ pub(super) fn find<'a>(levels: &'a Levels, unflushed: &Unflushed, space: SpareSp
 
     let mut finding = Finding::Nothing;
     for rewrite in nominated.into_iter().map(|part| part[0].0) {
-        let bytes = rewrite.table.metadata.file_size;
-        if bytes < FREED_BYTES_MIN {
+        let bytes = rewrite.table.metadata.disk_bytes;
+        if bytes <= ONE_BLOCK_TABLE_BYTES {
             continue;
         }
         let samples = sample(&[rewrite])?;
@@ -132,12 +134,12 @@ fn percent(samples: &[(Rewrite<'_>, RowState)], is_counted: impl Fn(RowState) ->
 
 /// Picks rows evenly by bytes rather than by their number, so that a few large values count for what they occupy.
 fn sample<'a>(tables: &[Rewrite<'a>], unflushed: &Unflushed) -> Result<Vec<(Rewrite<'a>, RowState)>> {
-    let total_bytes: u64 = tables.iter().map(|rewrite| rewrite.table.metadata.file_size).sum();
+    let total_bytes: u64 = tables.iter().map(|rewrite| rewrite.table.metadata.disk_bytes).sum();
     let mut offsets = (0..SAMPLES).map(|number| total_bytes * (2 * number + 1) / (2 * SAMPLES)).peekable();
     let mut samples = Vec::new();
     let mut start = 0;
     for &rewrite in tables {
-        let size = rewrite.table.metadata.file_size;
+        let size = rewrite.table.metadata.disk_bytes;
         if offsets.peek().is_some_and(|offset| *offset < start + size) {
             let mut index = BlockIndex::read(rewrite.table)?;
             while let Some(offset) = offsets.next_if(|offset| *offset < start + size) {

@@ -45,7 +45,7 @@ impl GradualDeletion {
 
     /// Takes over a table that the tree no longer lists, unless one step would free it.
     pub(crate) fn add(&self, table: &Table) {
-        let Some(worker) = self.worker.as_ref().filter(|_| table.metadata.file_size > STEP_BYTES) else { return };
+        let Some(worker) = self.worker.as_ref().filter(|_| table.metadata.disk_bytes > STEP_BYTES) else { return };
         while worker.take().is_some() {}
         worker.send(table.clone());
     }

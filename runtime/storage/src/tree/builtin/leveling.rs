@@ -96,7 +96,7 @@ fn least_overlapping(levels: &Levels, level: usize) -> Option<Merge> {
     let overlap_permille = |table: &&Table| {
         let range = &table.metadata.key_range;
         let overlap = |next: &Run| bytes_of(&next.tables[next.overlapping(range.min(), range.max())]);
-        levels.run_of(level + 1).map_or(0, overlap) * 1_000 / table.metadata.file_size
+        levels.run_of(level + 1).map_or(0, overlap) * 1_000 / table.metadata.disk_bytes
     };
     let table = levels.run_of(level)?.tables.iter().min_by_key(overlap_permille)?;
     Some(into_level(levels, vec![vec![table.clone()]], level + 1))

@@ -66,16 +66,18 @@ impl Run {
 
 impl Levels {
     /// Returns the tables that the library has opened.
-    pub(crate) fn of(tree: &AnyTree) -> Self {
+    pub(crate) fn of(tree: &AnyTree) -> Result<Self> {
         let (version, caches) = (tree.current_version(), &TableCaches::of(tree));
         let levels = || version.iter_levels().enumerate();
         // A level with several runs counts as level 0, and so do those above it.
         let top = levels().filter(|(_, runs)| runs.run_count() > 1).last().map_or(0, |(level, _)| level);
         let runs = levels().flat_map(|(level, runs)| {
             let level = if level <= top { 0 } else { level };
-            runs.iter().map(move |run| Run::new(level, run.iter().map(|table| Table::adopt(table, caches)).collect()))
+            runs.iter().map(move |run| {
+                Ok(Run::new(level, run.iter().map(|table| Table::adopt(table, caches)).collect::<Result<_>>()?))
+            })
         });
-        Self { version: version.id(), runs: runs.collect() }
+        Ok(Self { version: version.id(), runs: runs.collect::<Result<_>>()? })
     }
 
     /// Returns each table with the number of its run.
@@ -136,5 +138,5 @@ impl Levels {
 }
 
 pub(super) fn bytes_of(tables: &[Table]) -> u64 {
-    tables.iter().map(|table| table.metadata.file_size).sum()
+    tables.iter().map(|table| table.metadata.disk_bytes).sum()
 }

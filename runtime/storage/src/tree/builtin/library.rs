@@ -98,7 +98,7 @@ impl Backend for LibraryTree {
     fn scrub(&self, _: Duration) {}
 
     fn report_corruption(&self, keys: [&[u8]; 2], fault: &Fault) {
-        if let Some(levels) = catch_faults(|| Ok(Levels::of(&self.tree))).ok().filter(|_| !is_blob_fault(fault)) {
+        if let Some(levels) = catch_faults(|| Levels::of(&self.tree)).ok().filter(|_| !is_blob_fault(fault)) {
             report_failed_read(&levels, &self.folder, keys, fault, &self.alarms);
         }
     }
@@ -112,11 +112,11 @@ impl Backend for LibraryTree {
     }
 
     fn table_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tree.disk_space())).unwrap_or(0) + self.blobs.disk_bytes()
+        catch_faults(|| Ok(Levels::of(&self.tree)?.bytes())).unwrap_or(0) + self.blobs.disk_bytes()
     }
 
     fn may_have_tables(&self) -> bool {
-        catch_faults(|| Ok(self.tree.disk_space() > 0)).unwrap_or(true)
+        catch_faults(|| Ok(self.tree.table_count() > 0)).unwrap_or(true)
     }
 
     fn as_library(&self) -> Option<&AnyTree> {

@@ -14,6 +14,7 @@ use quorate_core::types::id::LogPosition;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::index_log::IndexLogs;
+use super::index_size::IndexSize;
 
 /// The bytes of a key that are stored inline.
 const HEAD_BYTES: usize = 31;
@@ -38,6 +39,7 @@ pub(crate) struct Memtable {
     /// The arena. A chunk never grows, so no write copies earlier ones.
     chunks: Vec<Vec<u8>>,
     bytes: u64,
+    table_index: IndexSize,
 }
 
 /// A version of a row.
@@ -64,13 +66,15 @@ struct Address {
 }
 
 impl Memtable {
-    /// Returns the approximate memory in use, which is zero only if there are no rows.
+    /// Returns the approximate memory in use, plus the index that a flush adds, so that this also bounds the space that
+    /// the flush needs. It is zero only if there are no rows.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes + self.index_logs.bytes() as u64
+        self.bytes + self.index_logs.bytes() as u64 + self.table_index.bytes()
     }
 
     /// Sets or deletes a key. Positions must not decrease.
     pub(crate) fn insert(&mut self, key: &[u8], value: Option<&[u8]>, position: LogPosition) {
+        self.table_index.add_row(key.len(), value.map_or(0, <[u8]>::len));
         if IndexLogs::is_index_row(key) {
             let Err(full) = self.index_logs.append((key, value, position)) else { return };
             full.writes().for_each(|(key, value, position)| self.insert_sorted(key, value, position));

@@ -38,7 +38,7 @@ impl Merge {
 
     /// Returns the free space that the merge needs, if new tables have `table_bytes`.
     pub(super) fn bytes_needed(&self, table_bytes: u64) -> u64 {
-        let largest = self.older.iter().map(|table| table.metadata.file_size).max().unwrap_or(0);
+        let largest = self.older.iter().map(|table| table.metadata.disk_bytes).max().unwrap_or(0);
         let older = bytes_of(&self.older).min(largest + table_bytes / 4 * STEP_QUARTERS_MIN);
         if self.is_move() { 0 } else { self.newer.iter().map(|run| bytes_of(run)).sum::<u64>() + older }
     }

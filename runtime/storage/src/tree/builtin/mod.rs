@@ -29,6 +29,7 @@
 //! | `block_index`      | reads the index and the filters of a table                                |
 //! | `output`           | the output of a compaction step                                           |
 //! | `run_writer`       | writes new tables                                                         |
+//! | `index_size`       | estimates the index that a table will get                                 |
 //! | `pacing`           | the pauses between the slices of a flush or a compaction                  |
 //! | `incremental_sync` | syncs tables while they are written                                       |
 //! | `gradual_deletion` | frees the space of replaced tables in small steps                         |
@@ -47,6 +48,7 @@ pub(crate) mod garbage;
 pub(crate) mod gradual_deletion;
 mod incremental_sync;
 mod index_log;
+mod index_size;
 mod indexing;
 mod leveling;
 mod levels;
@@ -65,6 +67,7 @@ mod table_repair;
 mod tables;
 mod unflushed;
 
+pub(crate) use levels::Levels;
 pub(crate) use library::LibraryTree;
 pub(crate) use tables::table_path;
 
@@ -86,7 +89,7 @@ use blobs::{BlobFiles, BlobScrub, BlobWriter, is_blob_fault};
 use compactor::{Compactor, TreeParts};
 use run_writer::TableFormat;
 use scrub::{Scrub, report_failed_read};
-use tables::{LiveTables, Tables};
+use tables::LiveTables;
 use unflushed::Unflushed;
 
 /// See the module documentation.
@@ -107,7 +110,7 @@ impl Builtin {
     pub(crate) fn open(folder: &Path, config: Config, compresses_blobs: bool, alarms: &Alarms) -> Result<Self, Fault> {
         let (format, tables) = catch_faults(|| {
             let tree = config.open()?;
-            Ok((TableFormat::of(&tree, folder), Arc::new(LiveTables::new(&tree, folder))))
+            Ok((TableFormat::of(&tree, folder), Arc::new(LiveTables::new(&tree, folder)?)))
         })?;
         let blobs = Arc::new(BlobFiles::open(folder, alarms)?);
         let blob_scrub = BlobScrub::new(Arc::clone(&blobs), tables.clone());
@@ -225,11 +228,11 @@ impl Backend for Builtin {
     }
 
     fn table_bytes(&self) -> u64 {
-        self.tables.file_bytes() + self.blobs.disk_bytes()
+        self.tables.current().bytes() + self.blobs.disk_bytes()
     }
 
     fn may_have_tables(&self) -> bool {
-        self.tables.file_bytes() > 0
+        !self.tables.current().runs.is_empty()
     }
 
     fn index_tables(&self, flushed: LogPosition) {

@@ -49,7 +49,7 @@ impl<'a> Output<'a> {
         self.format.table_bytes()
     }
 
-    /// Returns about how much has been written since the last [`Self::replace`].
+    /// Returns about how much space the rows since the last [`Self::replace`] will occupy.
     pub(super) fn bytes(&self) -> u64 {
         self.writer.bytes()
     }

@@ -50,6 +50,6 @@ impl Rewrite<'_> {
             }
         }
         let copied_bytes = output.replace(vec![self.table.clone()], self.level())?;
-        Ok(self.table.metadata.file_size.saturating_sub(copied_bytes))
+        Ok(self.table.metadata.disk_bytes.saturating_sub(copied_bytes))
     }
 }

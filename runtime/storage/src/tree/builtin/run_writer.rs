@@ -10,6 +10,7 @@ use lsm_tree::table::Writer;
 use lsm_tree::{AbstractTree, AnyTree, CompressionType, InternalValue, Result};
 
 use super::incremental_sync::IncrementalSync;
+use super::index_size::{BLOCK_BYTES, IndexSize};
 use super::levels::bytes_of;
 use super::table::{Table, TableCaches};
 use super::tables::{LiveTables, table_path};
@@ -17,6 +18,8 @@ use crate::tree::sizing::TABLE_BYTES_MAX;
 
 /// The size of the file is looked up this often per table, because the library does not tell it.
 const CHECKS_PER_TABLE: u64 = 256;
+/// The file lacks up to this much of what the library has written.
+const WRITE_BUFFER_BYTES: u64 = 64 << 10;
 
 /// The settings of a tree's new tables.
 pub(super) struct TableFormat {
@@ -39,8 +42,10 @@ pub(super) struct RunWriter<'a> {
 struct PartialFile {
     path: PathBuf,
     /// As of the last check.
-    bytes: u64,
+    data_bytes: u64,
     unchecked_bytes: u64,
+    index: IndexSize,
+    rows: usize,
     is_kept: bool,
     _sync: IncrementalSync,
 }
@@ -86,21 +91,24 @@ impl<'a> RunWriter<'a> {
             None => self.open.insert(self.create()?),
         };
         file.unchecked_bytes += (row.key.user_key.len() + row.value.len()) as u64;
+        file.index.add_row(row.key.user_key.len(), row.value.len());
+        file.rows += 1;
         writer.write(row)?;
 
         let table_bytes = self.format.table_bytes();
         if file.unchecked_bytes >= table_bytes / CHECKS_PER_TABLE {
-            (file.bytes, file.unchecked_bytes) = (fs::metadata(&file.path)?.len(), 0);
-            if file.bytes >= table_bytes {
+            (file.data_bytes, file.unchecked_bytes) = (fs::metadata(&file.path)?.len(), 0);
+            if file.bytes(self.format) >= table_bytes {
                 self.finish_table()?;
             }
         }
         Ok(())
     }
 
-    /// Returns about how much has been written since the last [`Self::take`].
+    /// Returns about how much space the rows since the last [`Self::take`] will occupy.
     pub(super) fn bytes(&self) -> u64 {
-        bytes_of(&self.finished) + self.open.as_ref().map_or(0, |(_, file)| file.bytes)
+        bytes_of(&self.finished)
+            + self.open.as_ref().map_or(0, |(_, file)| file.bytes(self.format) + WRITE_BUFFER_BYTES)
     }
 
     /// Returns the tables so far, which are durable.
@@ -116,10 +124,16 @@ impl<'a> RunWriter<'a> {
         let writer = Writer::new(path.clone(), id, 0)?
             .use_partitioned_index()
             .use_partitioned_filter()
+            .use_data_block_size(BLOCK_BYTES)
+            .use_meta_partition_size(BLOCK_BYTES)
             .use_data_block_compression(self.compression)
             .use_bloom_policy(self.format.bloom);
         let sync = IncrementalSync::start(&path);
-        Ok((writer, PartialFile { path, bytes: 0, unchecked_bytes: 0, is_kept: false, _sync: sync }))
+        let index = IndexSize::default();
+        Ok((
+            writer,
+            PartialFile { path, data_bytes: 0, unchecked_bytes: 0, index, rows: 0, is_kept: false, _sync: sync },
+        ))
     }
 
     fn finish_table(&mut self) -> Result<()> {
@@ -128,6 +142,13 @@ impl<'a> RunWriter<'a> {
         self.finished.push(Table::complete(file.path.clone(), checksum, &self.format.caches)?);
         file.is_kept = true;
         Ok(())
+    }
+}
+
+impl PartialFile {
+    /// Includes the index and the filter, which the library writes at the end.
+    fn bytes(&self, format: &TableFormat) -> u64 {
+        self.data_bytes + self.index.bytes() + format.bloom.estimated_filter_size(self.rows) as u64
     }
 }
 

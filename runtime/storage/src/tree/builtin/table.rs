@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::iter::from_fn;
 use std::ops::Deref;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -55,7 +56,9 @@ pub(crate) struct TableFile {
 pub(crate) struct Metadata {
     pub(crate) key_range: KeyRange,
     /// The size of the data blocks, with which the file begins.
-    pub(super) file_size: u64,
+    pub(super) data_bytes: u64,
+    /// The space of the whole file, and of a copy of it.
+    pub(super) disk_bytes: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -82,7 +85,7 @@ impl TableCaches {
 
 impl Table {
     /// Takes over a table that the library has opened.
-    pub(super) fn adopt(table: &lsm_tree::Table, caches: &TableCaches) -> Self {
+    pub(super) fn adopt(table: &lsm_tree::Table, caches: &TableCaches) -> Result<Self> {
         Self::new(table, table.checksum().into_u128(), caches)
     }
 
@@ -90,14 +93,21 @@ impl Table {
     pub(super) fn complete(path: PathBuf, checksum: lsm_tree::Checksum, caches: &TableCaches) -> Result<Self> {
         let TableCaches { tree, blocks, files } = caches.clone();
         let table = lsm_tree::Table::recover(path, checksum, 0, tree, blocks, files, false, false)?;
-        Ok(Self::new(&table, block_digests::append(&table)?, caches))
+        Self::new(&table, block_digests::append(&table)?, caches)
     }
 
-    fn new(table: &lsm_tree::Table, checksum: u128, caches: &TableCaches) -> Self {
+    fn new(table: &lsm_tree::Table, checksum: u128, caches: &TableCaches) -> Result<Self> {
         let (metadata, regions) = (&table.metadata, &table.regions);
-        Self(Arc::new(TableFile {
+        let file = fs::metadata(&*table.path)?;
+        Ok(Self(Arc::new(TableFile {
             path: Arc::clone(&table.path),
-            metadata: Metadata { key_range: metadata.key_range.clone(), file_size: metadata.file_size },
+            metadata: Metadata {
+                key_range: metadata.key_range.clone(),
+                // Despite its name, this ends before the index.
+                data_bytes: metadata.file_size,
+                // A file has fewer blocks than bytes if it is sparse, or until some file systems have allocated them.
+                disk_bytes: file.len().max(file.blocks() * 512),
+            },
             id: (caches.tree, table.id()).into(),
             identity: TableIdentity::of(table),
             checksum,
@@ -111,7 +121,7 @@ impl Table {
             pinned_index: OnceLock::new(),
             pinned_filter_index: OnceLock::new(),
             is_deleted: AtomicBool::new(false),
-        }))
+        })))
     }
 
     /// Returns the rows from `from` on and before `to`, with all their versions. A block is read when its rows are due.
@@ -141,7 +151,7 @@ impl Table {
         let mut file = BufReader::with_capacity(SCAN_BUFFER_BYTES, File::open(&*self.path)?);
         let (table, mut offset) = (self.clone(), 0);
         Ok(flatten_blocks(move || {
-            if offset >= table.metadata.file_size {
+            if offset >= table.metadata.data_bytes {
                 return Ok(None);
             }
             let block = DataBlock::new(Block::from_reader(&mut file, table.data_compression)?);

@@ -28,8 +28,6 @@ pub(crate) trait Tables: Send + Sync + RefUnwindSafe {
     fn value(&self, key: &[u8], below: SeqNo) -> Result<Option<Slice>>;
 
     fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> VisibleRows;
-
-    fn file_bytes(&self) -> u64;
 }
 
 /// See the module documentation.
@@ -57,19 +55,19 @@ pub(super) struct EditError {
 
 impl LiveTables {
     /// Takes over the tables that the library has opened. Its tree must not be used afterwards.
-    pub(crate) fn new(tree: &AnyTree, folder: &Path) -> Self {
-        let levels = Levels::of(tree);
+    pub(crate) fn new(tree: &AnyTree, folder: &Path) -> Result<Self> {
+        let levels = Levels::of(tree)?;
         let editor = Editor {
             last_version: levels.version,
             index: TableIndex::read(folder),
             deletion: GradualDeletion::start(),
         };
-        Self {
+        Ok(Self {
             folder: folder.to_owned(),
             current: RwLock::new(Arc::new(levels)),
             editor: Mutex::new(editor),
             next_id: AtomicU64::new(tree.get_next_table_id()),
-        }
+        })
     }
 
     pub(crate) fn current(&self) -> Arc<Levels> {
@@ -147,10 +145,6 @@ impl Tables for LiveTables {
         let visible = rows.filter(|row| !row.as_ref().is_ok_and(|row| row.is_tombstone()));
         Box::new(visible.map(|row| row.map(|row| (row.key.user_key, row.value))))
     }
-
-    fn file_bytes(&self) -> u64 {
-        self.current().bytes()
-    }
 }
 
 /// Reads through the library's lock, and includes its memtable.
@@ -161,10 +155,6 @@ impl Tables for AnyTree {
 
     fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> VisibleRows {
         Box::new(self.range(keys, below, None).map(Guard::into_inner))
-    }
-
-    fn file_bytes(&self) -> u64 {
-        self.disk_space()
     }
 }
 

@@ -180,7 +180,7 @@ mod tests {
     fn open(folder: &std::path::Path) -> (TableFormat, LiveTables) {
         let tree =
             Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open().unwrap();
-        (TableFormat::of(&tree, folder), LiveTables::new(&tree, folder))
+        (TableFormat::of(&tree, folder), LiveTables::new(&tree, folder).unwrap())
     }
 
     fn flush(unflushed: &Unflushed, format: &TableFormat, tables: &LiveTables) -> Result<bool> {
