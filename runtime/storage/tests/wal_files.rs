@@ -5,6 +5,7 @@ mod wal_model;
 
 use std::assert_matches;
 use std::fs;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -204,4 +205,16 @@ fn create_on_full_disk_returns_full_and_leaves_no_file() {
     assert_eq!(files.disk().list(), Ok(vec![]));
     assert!(!unfinished.exists());
     assert_eq!(files.disk().create(SEGMENT), Ok(()));
+}
+
+#[test]
+fn sparse_copy_of_a_segment_gets_its_blocks_back() {
+    let directory = TempDir::new().expect("a temporary directory can be created");
+    let path = directory.path().join(format!("{SEGMENT}.wal"));
+    let copy = fs::File::create(&path).expect("the directory is writable");
+    copy.set_len(SEGMENT.bytes.into()).and_then(|()| copy.write_all_at(b"batch", 0)).expect("the disk has space");
+
+    let mut disk = FileDisk::open(directory.path(), &Alarms::default()).expect("the directory is not locked");
+    assert!(copy.metadata().expect("the file exists").blocks() * 512 >= SEGMENT.bytes.into());
+    assert_eq!((disk.read(SEGMENT, 0, 6), disk.len(SEGMENT)), (Ok("batch\0".into()), Ok(SEGMENT.bytes.into())));
 }

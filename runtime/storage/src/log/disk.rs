@@ -27,8 +27,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
+use tracing::warn;
 
 use super::last_segment::LastSegmentMarker;
+use super::reserve::fill_holes;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 
@@ -265,6 +267,12 @@ impl FileDisk {
         let mut disk = Self { directory: Arc::new(directory), open: None, failure: None, gathered: Vec::new() };
         // The error is ignored here because the next caller of `list` reports it.
         let segments = disk.list().unwrap_or_default();
+        for path in segments.iter().map(|segment| disk.path(*segment, "wal")) {
+            // A copy of a segment may be sparse. The deletes that free a full disk need its blocks.
+            if let Err(error) = fill_holes(&path) {
+                warn!(ev = "disk.low", "cannot allocate {}: {error}; writes to it need free space", path.display());
+            }
+        }
         let exists = |number: &u64| segments.iter().any(|segment| segment.sequence == *number);
         match disk.directory.newest.number().filter(|number| !exists(number)) {
             Some(number) => Err(DirectoryError::NewestMissing { path: path.to_owned(), number }),

@@ -5,8 +5,9 @@
 //! rejected until the reserve can be allocated again. The disk therefore never fills up so completely that data cannot
 //! even be deleted.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, Metadata, OpenOptions};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::disk::is_transient;
@@ -63,30 +64,14 @@ impl Reserve {
     /// # Errors
     /// Fails if there is not enough space. The reserve then takes none.
     pub(crate) fn fill(&self) -> io::Result<()> {
-        if fs::metadata(&self.path).is_ok_and(|found| found.len() == self.bytes) {
+        // In a copy of the directory, the file may be sparse, or have a second name that would keep its blocks.
+        let is_whole = |file: Metadata| file.len() == self.bytes && hole_bytes(&file) == 0 && file.nlink() == 1;
+        if fs::metadata(&self.path).is_ok_and(is_whole) {
             return Ok(());
         }
-        // Check first: that is cheap, whereas allocating on a nearly full disk briefly takes space from other writers.
-        let folder = self.path.parent().unwrap_or(Path::new("."));
-        if Space::of_folder(folder).is_some_and(|space| space.free_bytes < self.bytes + self.bytes / 4) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        match self.allocate() {
-            // Neither a file size limit on this process nor a file system without `fallocate` means a lack of space. In
-            // those cases, rely on the check above.
-            Err(error) if matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::Unsupported) => Ok(()),
-            Err(error) => {
-                self.release();
-                Err(error)
-            }
-            Ok(()) => Ok(()),
-        }
-    }
+        self.release();
 
-    /// Allocates the space without writing it, because writing that many zeros would delay the next WAL syncs.
-    fn allocate(&self) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).create(true).truncate(true).open(&self.path)?;
-        Ok(rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, self.bytes)?)
+        allocate(&self.path, self.bytes, self.bytes).inspect_err(|_| self.release())
     }
 
     /// Releases the reserved space.
@@ -97,6 +82,36 @@ impl Reserve {
         {
             tracing::debug!("cannot remove the space reserve: {error}");
         }
+    }
+}
+
+/// Allocates the blocks that a sparse file lacks, which changes none of its contents.
+pub(super) fn fill_holes(path: &Path) -> io::Result<()> {
+    let file = fs::metadata(path)?;
+    match hole_bytes(&file) {
+        0 => Ok(()),
+        missing_bytes => allocate(path, file.len(), missing_bytes),
+    }
+}
+
+fn hole_bytes(file: &Metadata) -> u64 {
+    file.len().saturating_sub(file.blocks() * 512)
+}
+
+/// Allocates the first `bytes` of a file without writing them, because that many zeros would delay the next WAL syncs.
+fn allocate(path: &Path, bytes: u64, missing_bytes: u64) -> io::Result<()> {
+    // Check first: that is cheap, whereas allocating on a nearly full disk briefly takes space from other writers.
+    let folder = path.parent().unwrap_or(Path::new("."));
+    if Space::of_folder(folder).is_some_and(|space| space.free_bytes < missing_bytes + missing_bytes / 4) {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from) {
+        // Neither a file size limit on this process nor a file system without `fallocate` means a lack of space. In
+        // those cases, rely on the check above.
+        Err(error) if matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::Unsupported) => Ok(()),
+        allocated => allocated,
     }
 }
 
@@ -132,5 +147,18 @@ mod tests {
         let huge = Reserve::beside(&tree, u64::MAX / 4);
         assert_eq!(huge.fill().unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(!path.exists(), "a reserve that does not fit leaves no file");
+    }
+
+    #[test]
+    fn copied_reserve_is_allocated_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let reserve = Reserve::beside(&folder.path().join("tree"), 1 << 20);
+        fs::File::create(&reserve.path).unwrap().set_len(reserve.bytes).unwrap();
+        reserve.fill().unwrap();
+        assert!(fs::metadata(&reserve.path).unwrap().blocks() * 512 >= reserve.bytes, "a sparse file holds no space");
+
+        fs::hard_link(&reserve.path, folder.path().join("copy")).unwrap();
+        reserve.fill().unwrap();
+        assert_eq!(fs::metadata(&reserve.path).unwrap().nlink(), 1, "a file with another name frees no space");
     }
 }
