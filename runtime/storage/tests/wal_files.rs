@@ -218,3 +218,12 @@ fn sparse_copy_of_a_segment_gets_its_blocks_back() {
     assert!(copy.metadata().expect("the file exists").blocks() * 512 >= SEGMENT.bytes.into());
     assert_eq!((disk.read(SEGMENT, 0, 6), disk.len(SEGMENT)), (Ok("batch\0".into()), Ok(SEGMENT.bytes.into())));
 }
+
+#[test]
+fn failed_listing_raises_no_alarm() {
+    let (directory, alarms) = (TempDir::new().expect("a temporary directory can be created"), Alarms::default());
+    let path = directory.path().join("wal");
+    let mut disk = FileDisk::open(&path, &alarms).expect("the directory is not locked");
+    fs::rename(path, directory.path().join("aside")).expect("the directory is writable");
+    assert_eq!((disk.list(), alarms.active()), (Err(DiskError::Missing), vec![]));
+}

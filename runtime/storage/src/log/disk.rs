@@ -316,7 +316,8 @@ impl FileDisk {
             // After any other error, the outcome of the operation is unknown.
             _ => DiskError::Io,
         };
-        if kind != DiskError::Full && operation != "delete" {
+        // Writing goes on if a segment cannot be deleted, or the periodic check cannot list them.
+        if kind != DiskError::Full && !matches!(operation, "delete" | "list") {
             let reason = format!("cannot {operation}: {error}");
             self.directory.alarms.raise(AlarmKind::WritingStopped, &path, None, reason);
         }
