@@ -171,6 +171,11 @@ impl Alarms {
         self.state().active.iter().any(|alarm| alarm.kind == kind)
     }
 
+    /// Returns whether an alarm of this kind is active for this path.
+    pub(crate) fn has_at(&self, kind: AlarmKind, path: &Path) -> bool {
+        self.state().active.iter().any(|alarm| alarm.kind == kind && alarm.path == path)
+    }
+
     pub(crate) fn begin_compaction_failure(&self, work: &'static str, error: String) {
         let message =
             format!("compaction is failing: {work} {error}; it is retried, and no data is affected; check the disk");

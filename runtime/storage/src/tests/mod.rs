@@ -2,6 +2,7 @@
 //!
 //! This file has the harness that they share, and the tests of restarts, failed syncs, a full disk and checkpoints.
 
+mod alarms;
 #[cfg(target_os = "linux")]
 mod blobs;
 mod conformance;

@@ -150,7 +150,7 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Verifies one second's share of the files, and raises an alarm if they are corrupt. Passes begin `interval` apart.
     fn scrub(&self, interval: Duration);
 
-    /// Raises an alarm for a failed read between two keys, and has the next start verify the tables.
+    /// Repeats a failed read between two keys. If that fails too, raises an alarm and has the next start verify the tables.
     fn report_corruption(&self, keys: [&[u8]; 2], fault: &Fault);
 
     /// Returns the bytes written since the last rotation.

@@ -19,7 +19,7 @@ use super::output::{Output, StepError};
 use super::pacing::PausePermits;
 use super::rewrite::Rewrite;
 use super::run_writer::{RunWriter, TableFormat};
-use super::scrub::{corrupt_tables, report_if_corrupt};
+use super::scrub::{corrupt_tables, report_failed_reads, report_if_corrupt};
 use super::table::Table;
 use super::table_repair::TableRepair;
 use super::tables::{LiveTables, table_path};
@@ -144,7 +144,7 @@ impl Compactor {
                 return progress;
             }
             Err(StepError::Interrupted) => return Progress::Postponed,
-            Err(StepError::Read(fault)) if fault.kind != FaultKind::Passing && self.finds_corruption(job, &inputs) => {
+            Err(StepError::Read(fault)) if fault.kind != FaultKind::Passing && self.finds_corruption(&inputs) => {
                 return Progress::Postponed;
             }
             Err(StepError::Read(fault)) => format!("cannot read its input: {fault}"),
@@ -163,17 +163,13 @@ impl Compactor {
         }
     }
 
-    /// Verifies the inputs of a step whose read has failed, and if those are intact, the tables in which it looked up keys.
-    fn finds_corruption(&self, job: CompactionJob, inputs: &[TableId]) -> bool {
+    /// Verifies the blocks in which a step has failed to look up a key, and if those are intact, its inputs.
+    fn finds_corruption(&self, inputs: &[TableId]) -> bool {
         let levels = self.parts.tables.current();
-        let (read, others): (Vec<&Table>, _) =
-            levels.tables().map(|(_, it)| it).partition(|it| inputs.contains(&it.id()));
-        let is_corrupt = |table: &&Table| report_if_corrupt(table, &self.folder, &self.alarms);
-        match job {
-            CompactionJob::Level(_) => read.iter().any(is_corrupt),
-            CompactionJob::Survey(_) | CompactionJob::Reclaim(_) => read.iter().chain(&others).any(is_corrupt),
-            CompactionJob::Repair { .. } => false,
-        }
+        let tables = || levels.tables().map(|(_, table)| table);
+        report_failed_reads(tables(), &self.folder, &self.alarms)
+            || tables()
+                .any(|table| inputs.contains(&table.id()) && report_if_corrupt(table, &self.folder, &self.alarms))
     }
 
     /// `inputs` gets the tables that the step reads from start to end.

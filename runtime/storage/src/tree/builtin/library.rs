@@ -9,9 +9,8 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo};
 use quorate_core::types::id::LogPosition;
 
-use super::blobs::{BlobFiles, is_blob_fault};
+use super::blobs::BlobFiles;
 use super::levels::Levels;
-use super::scrub::report_failed_read;
 use super::tables::Tables;
 use crate::alarms::Alarms;
 use crate::tree::backend::{Backend, CompactionJob, MetadataRows, Progress, RowSink, Rows};
@@ -23,18 +22,12 @@ pub(crate) struct LibraryTree {
     tree: AnyTree,
     blobs: Arc<BlobFiles>,
     folder: PathBuf,
-    alarms: Alarms,
 }
 
 impl LibraryTree {
     pub(crate) fn open(folder: &Path, config: Config, alarms: &Alarms) -> Result<Self, Fault> {
         let tree = catch_faults(|| config.open())?;
-        Ok(Self {
-            tree,
-            blobs: Arc::new(BlobFiles::open(folder, alarms)?),
-            folder: folder.to_owned(),
-            alarms: alarms.clone(),
-        })
+        Ok(Self { tree, blobs: Arc::new(BlobFiles::open(folder, alarms)?), folder: folder.to_owned() })
     }
 
     fn stored(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
@@ -97,11 +90,8 @@ impl Backend for LibraryTree {
 
     fn scrub(&self, _: Duration) {}
 
-    fn report_corruption(&self, keys: [&[u8]; 2], fault: &Fault) {
-        if let Some(levels) = catch_faults(|| Levels::of(&self.tree)).ok().filter(|_| !is_blob_fault(fault)) {
-            report_failed_read(&levels, &self.folder, keys, fault, &self.alarms);
-        }
-    }
+    /// The callers end with the error of the read.
+    fn report_corruption(&self, _: [&[u8]; 2], _: &Fault) {}
 
     fn memtable_bytes(&self) -> u64 {
         catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0)

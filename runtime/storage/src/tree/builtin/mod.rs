@@ -85,10 +85,10 @@ use super::fault::{Fault, catch_faults};
 use super::loss::LostRange;
 use super::metadata_backup::MetadataBackup;
 use crate::alarms::Alarms;
-use blobs::{BlobFiles, BlobScrub, BlobWriter, is_blob_fault};
+use blobs::{BlobFiles, BlobScrub, BlobWriter};
 use compactor::{Compactor, TreeParts};
 use run_writer::TableFormat;
-use scrub::{Scrub, report_failed_read};
+use scrub::{Scrub, report_failed_reads};
 use tables::LiveTables;
 use unflushed::Unflushed;
 
@@ -213,10 +213,10 @@ impl Backend for Builtin {
         self.scrub.lock().unwrap_or_else(PoisonError::into_inner).advance(interval, self.table_bytes());
     }
 
-    fn report_corruption(&self, keys: [&[u8]; 2], fault: &Fault) {
-        if !is_blob_fault(fault) {
-            report_failed_read(&self.tables.current(), &self.folder, keys, fault, &self.alarms);
-        }
+    fn report_corruption(&self, [from, to]: [&[u8]; 2], _: &Fault) {
+        let levels = self.tables.current();
+        let tables = levels.runs.iter().flat_map(|run| &run.tables[run.overlapping(from, to)]);
+        report_failed_reads(tables, &self.folder, &self.alarms);
     }
 
     fn memtable_bytes(&self) -> u64 {

@@ -5,6 +5,8 @@
 //! whole-file checksum for every table, but never verifies it.
 //!
 //! A pass takes the files in the order of their numbers. Until the next one is due, it also verifies each new file once.
+//!
+//! A table gets an alarm only if a second read fails too, because an intact file can fail once, as on a network disk.
 
 use std::fs::File;
 use std::io;
@@ -14,6 +16,7 @@ use std::time::Duration;
 
 use lsm_tree::TableId;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blobs::BlobScrub;
@@ -23,7 +26,7 @@ use super::levels::Levels;
 use super::table::Table;
 use super::tables::{LiveTables, table_path};
 use crate::alarms::{AlarmKind, Alarms};
-use crate::tree::fault::{Fault, FaultKind};
+use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::scrub_pass::{BYTES_PER_SECOND, ScrubPass};
 use crate::tree::table_index;
 
@@ -137,8 +140,10 @@ impl Scrub {
 
     fn check_table(&self, table: TableId, read: io::Result<u128>) {
         // It may have been replaced meanwhile.
-        if let Some((_, table)) = self.tree.current().table(table) {
-            report_checksum(table, read, &self.folder, &self.alarms);
+        if let Some((_, table)) = self.tree.current().table(table)
+            && read.ok() != Some(table.checksum())
+        {
+            report_if_corrupt(table, &self.folder, &self.alarms);
         }
     }
 }
@@ -147,47 +152,55 @@ fn tables(tree: &LiveTables) -> Vec<TableId> {
     tree.current().tables().map(|(_, table)| table.id()).collect()
 }
 
-/// Raises an alarm if the checksum of a table's file is wrong or cannot be computed, and marks the tree as suspect for the
-/// next start. A transient error does not count.
-fn report_checksum(table: &Table, read: io::Result<u128>, folder: &Path, alarms: &Alarms) -> bool {
-    let reason = match read.map_err(Fault::from) {
-        Ok(sum) if sum == table.checksum() => return false,
-        Ok(_) => "checksum mismatch: the file has changed since it was written".to_owned(),
-        Err(fault) if fault.kind == FaultKind::Passing => return false,
-        Err(fault) => fault.reason,
-    };
-    table_index::mark_corrupt(folder);
-    alarms.raise(AlarmKind::Damaged, &table.path, None, reason);
-    true
-}
-
 /// Verifies a table's checksum, and returns whether it has raised an alarm.
 pub(super) fn report_if_corrupt(table: &Table, folder: &Path, alarms: &Alarms) -> bool {
-    report_checksum(table, checksum_of(&table.path), folder, alarms)
+    let fault = match checksum_of(&table.path) {
+        Ok(sum) if sum == table.checksum() => return false,
+        Ok(_) => Fault::damaged("checksum mismatch: the file has changed since it was written"),
+        Err(error) => error.into(),
+    };
+    report(table, fault, folder, alarms)
+}
+
+/// Reads the blocks again whose reads have failed, and raises an alarm for each table in which that fails too. Returns
+/// whether it has raised one.
+pub(super) fn report_failed_reads<'a>(tables: impl Iterator<Item = &'a Table>, folder: &Path, alarms: &Alarms) -> bool {
+    let mut is_raised = false;
+    for table in tables {
+        // A bad sector can take seconds to fail, so known damage is not read again.
+        let Some((block, kind)) = table.take_failed_block().filter(|_| !has_alarm(table, alarms)) else { continue };
+        match catch_faults(|| table.read_block(block, kind)) {
+            Ok(_) => warn!(
+                ev = "disk.error",
+                "a read of {} at byte {} failed once, and the data is intact; check the disk if this recurs",
+                table.path.display(),
+                *block.offset()
+            ),
+            Err(fault) => is_raised |= report(table, fault, folder, alarms),
+        }
+    }
+    is_raised
 }
 
 /// Returns the tables that have an alarm, each with the number of its run.
 pub(super) fn corrupt_tables<'a>(levels: &'a Levels, alarms: &Alarms) -> Vec<(usize, &'a Table)> {
-    let mut known = alarms.active();
-    known.retain(|alarm| alarm.kind == AlarmKind::Damaged);
-    levels.tables().filter(|(_, table)| known.iter().any(|alarm| alarm.path == *table.path)).collect()
+    levels.tables().filter(|(_, table)| has_alarm(table, alarms)).collect()
 }
 
-/// Verifies the tables that a failed read between two keys may have used. If none is corrupt, reports `fault` against the
-/// tree's directory. Does nothing if an existing alarm already explains the fault.
-pub(super) fn report_failed_read(
-    levels: &Levels,
-    folder: &Path,
-    [from, to]: [&[u8]; 2],
-    fault: &Fault,
-    alarms: &Alarms,
-) {
-    let tables = || levels.runs.iter().flat_map(|run| &run.tables[run.overlapping(from, to)]);
-    let explains = |path: &Path| path == folder || tables().any(|table| *table.path == path);
-    if alarms.active().iter().any(|alarm| alarm.kind == AlarmKind::Damaged && explains(&alarm.path)) {
-        return;
+fn has_alarm(table: &Table, alarms: &Alarms) -> bool {
+    alarms.has_at(AlarmKind::Damaged, &table.path)
+}
+
+/// Raises an alarm for a table, which its replacement clears, and marks the tree as suspect for the next start. A lack of
+/// resources does not count.
+fn report(table: &Table, fault: Fault, folder: &Path, alarms: &Alarms) -> bool {
+    if fault.kind == FaultKind::Passing {
+        return false;
     }
-    if tables().filter(|table| report_if_corrupt(table, folder, alarms)).count() == 0 {
-        alarms.raise(AlarmKind::Damaged, folder, None, fault.reason.clone());
+    table_index::mark_corrupt(folder);
+    // A replacement during the verification has found no alarm to clear.
+    if alarms.raise(AlarmKind::Damaged, &table.path, None, fault.reason) && table.is_replaced() {
+        alarms.clear_at(AlarmKind::Damaged, &table.path);
     }
+    true
 }

@@ -13,7 +13,7 @@ use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::block::{BlockType, Header};
@@ -50,6 +50,8 @@ pub(crate) struct TableFile {
     digests: OnceLock<Option<DigestPages>>,
     pinned_index: OnceLock<IndexBlock>,
     pinned_filter_index: OnceLock<IndexBlock>,
+    /// The last block that could not be read, until it is read again.
+    failed_block: Mutex<Option<(BlockHandle, BlockType)>>,
     is_deleted: AtomicBool,
 }
 
@@ -120,6 +122,7 @@ impl Table {
             digests: OnceLock::new(),
             pinned_index: OnceLock::new(),
             pinned_filter_index: OnceLock::new(),
+            failed_block: Mutex::default(),
             is_deleted: AtomicBool::new(false),
         })))
     }
@@ -185,6 +188,15 @@ impl TableFile {
         self.is_deleted.store(true, Ordering::Release);
     }
 
+    pub(super) fn is_replaced(&self) -> bool {
+        self.is_deleted.load(Ordering::Acquire)
+    }
+
+    /// Returns the last block that could not be read since the last call.
+    pub(super) fn take_failed_block(&self) -> Option<(BlockHandle, BlockType)> {
+        self.failed_block().take()
+    }
+
     /// Returns the newest version of a key whose sequence number is less than `below`. `hash` is that of the Bloom filters.
     pub(super) fn get(&self, key: &[u8], below: SeqNo, hash: u64) -> Result<Option<InternalValue>> {
         let filter = match self.filter {
@@ -240,9 +252,15 @@ impl TableFile {
             BlockType::Index => self.index_compression,
             BlockType::Filter | BlockType::Meta => CompressionType::None,
         };
-        let block = Block::from_file(&*self.file()?, handle, compression)?;
-        self.verify(*handle.offset(), &block.header, kind)?;
-        Ok(block)
+        let read = || {
+            let block = Block::from_file(&*self.file()?, handle, compression)?;
+            self.verify(*handle.offset(), &block.header, kind).map(|()| block)
+        };
+        read().inspect_err(|_| *self.failed_block() = Some((handle, kind)))
+    }
+
+    fn failed_block(&self) -> MutexGuard<'_, Option<(BlockHandle, BlockType)>> {
+        self.failed_block.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn block(&self, handle: BlockHandle, kind: BlockType) -> Result<Block> {

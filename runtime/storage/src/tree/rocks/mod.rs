@@ -223,7 +223,8 @@ impl Backend for Rocks {
             pass.restart_if_due(interval, || Some(Bytes::new()));
         }
         if let Some(from) = pass.position.take() {
-            match self.verify(&from, BYTES_PER_SECOND) {
+            // An intact file can fail once, as on a network disk.
+            match self.verify(&from, BYTES_PER_SECOND).or_else(|_| self.verify(&from, BYTES_PER_SECOND)) {
                 Ok(next_key) => pass.position = next_key,
                 Err(fault) if fault.kind == FaultKind::Passing => pass.position = Some(from),
                 Err(fault) => self.on_corruption(&fault),
@@ -232,8 +233,14 @@ impl Backend for Rocks {
         pass.save(self.table_bytes(), &self.alarms);
     }
 
-    fn report_corruption(&self, _: [&[u8]; 2], fault: &Fault) {
-        self.on_corruption(fault);
+    fn report_corruption(&self, [from, to]: [&[u8]; 2], fault: &Fault) {
+        let read_again = || match from == to {
+            true => self.get(from).map(drop),
+            false => self.scan(from, to, LogPosition::ZERO)?.try_for_each(|row| row.map(drop)),
+        };
+        if !self.alarms.has_at(AlarmKind::Damaged, &self.folder) && read_again().is_err() {
+            self.on_corruption(fault);
+        }
     }
 
     fn memtable_bytes(&self) -> u64 {

@@ -183,17 +183,9 @@ impl BlobFiles {
     }
 }
 
-/// The start of the reason of each fault that concerns a blob.
-const UNREADABLE: &str = "a large value is unreadable: ";
-
 pub(super) fn unreadable(error: io::Error) -> Fault {
     let fault = Fault::from(error);
-    Fault { reason: format!("{UNREADABLE}{fault}"), ..fault }
-}
-
-/// Returns whether a fault concerns a blob, and so has raised its own alarm.
-pub(crate) fn is_blob_fault(fault: &Fault) -> bool {
-    fault.reason.starts_with(UNREADABLE)
+    Fault { reason: format!("a large value is unreadable: {fault}"), ..fault }
 }
 
 /// Returns a row's pointer if it leads into this file.

@@ -28,7 +28,7 @@ mod writer;
 
 use quorate_core::cluster::ClusterVersion;
 
-pub(crate) use files::{BlobFiles, LIST, is_blob_fault};
+pub(crate) use files::{BlobFiles, LIST};
 pub(crate) use format::{FOLDER, path_in};
 pub(crate) use reclaim::BlobReclaimer;
 pub(crate) use verify::{BlobScrub, DamagedBlob, damaged_blobs};
