@@ -22,6 +22,7 @@ use crate::tests::{TestStore, next_manifest, with_library};
 use crate::tree::backend::{CompactionJob, Progress};
 use crate::tree::builtin::Levels;
 use crate::tree::lsm::{LsmOptions, LsmTree, ScanDetail};
+use crate::tree::scrub_pass::DEFAULT_INTERVAL;
 use crate::tree::table_index;
 
 const KEYS: u64 = 100;
@@ -413,6 +414,31 @@ fn damaged_values_are_reported_and_a_merge_replaces_them_without_a_restart() {
 
     drop(rig);
     assert_eq!(failing_keys(&mut open_store(folder.path()), |key| Some(round(key))), []);
+}
+
+#[test]
+fn alarm_of_a_blob_file_lasts_until_its_values_are_readable_again() {
+    // The second number is above the limit of the values that are tracked one by one.
+    for keys in [3, 200] {
+        let mut tree = ManualTree::open(tempfile::tempdir().unwrap());
+        tree.tree.backend().allow_blob_files();
+        tree.write((0..keys).map(|key| (key, Some(record_of(1, noise(key, 9_000))))));
+        tree.flush();
+        let (file, aside) = (&blob_files(tree.folder.path())[0], tree.folder.path().join("aside"));
+        let has_alarm_after_scrub = || {
+            (0..3).for_each(|_| tree.tree.backend().scrub(DEFAULT_INTERVAL));
+            tree.alarms.has(AlarmKind::Damaged)
+        };
+        assert!(!has_alarm_after_scrub());
+
+        fs::rename(file, &aside).unwrap();
+        assert!((0..keys).all(|key| tree.tree.get(&row(key)) == Err(StoreError::Corrupt)) && has_alarm_after_scrub());
+        fs::rename(aside, file).unwrap();
+        flip(file, keys * 9_000 - 100);
+        assert!(has_alarm_after_scrub(), "{keys}: the last value is damaged");
+        flip(file, keys * 9_000 - 100);
+        assert!(!has_alarm_after_scrub(), "{keys}");
+    }
 }
 
 #[test]

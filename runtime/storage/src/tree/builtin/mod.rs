@@ -209,8 +209,9 @@ impl Backend for Builtin {
     }
 
     fn scrub(&self, interval: Duration) {
-        self.blobs.damage.forget_repaired(|key| self.get_stored(key));
-        self.scrub.lock().unwrap_or_else(PoisonError::into_inner).advance(interval, self.table_bytes());
+        let mut scrub = self.scrub.lock().unwrap_or_else(PoisonError::into_inner);
+        scrub.blobs.recheck_damage(|key| self.get_stored(key));
+        scrub.advance(interval, self.table_bytes());
     }
 
     fn report_corruption(&self, [from, to]: [&[u8]; 2], _: &Fault) {

@@ -39,7 +39,7 @@ pub(crate) struct Scrub {
     folder: PathBuf,
     alarms: Alarms,
     current: Option<TableScan>,
-    blobs: BlobScrub,
+    pub(super) blobs: BlobScrub,
     pass: ScrubPass<Position>,
 }
 

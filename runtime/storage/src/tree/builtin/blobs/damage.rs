@@ -1,4 +1,4 @@
-//! The damaged blobs that are in use, until the node has repaired or overwritten their rows.
+//! The damaged blobs that are in use, until they can be read again, or the node has repaired or overwritten their rows.
 //!
 //! The node repairs a value online if its pointer has the record's metadata. Otherwise, and if that does not succeed, the
 //! tree is marked as corrupt: the next start then gives up the rows, and their partitions are rebuilt.
@@ -17,7 +17,7 @@ use crate::tree::fault::Fault;
 use crate::tree::table_index;
 
 /// Beyond this many damaged values, a rebuild is faster than their repair.
-const VALUES_MAX: usize = 65_536;
+const VALUES_MAX: usize = if cfg!(test) { 128 } else { 65_536 };
 /// A value that is still damaged after this long probably has no intact copy.
 const REPAIR_TIME_MAX: Duration = Duration::from_secs(600);
 
@@ -52,15 +52,17 @@ impl BlobDamage {
     /// Records a damaged blob, and raises an alarm for its file.
     pub(super) fn insert(&self, key: &[u8], pointer: Pointer, fault: &Fault) {
         let mut state = self.state();
-        let is_repairable = pointer.has_metadata && state.blobs.len() < VALUES_MAX;
-        *state.files.entry(pointer.file).or_insert(true) &= is_repairable;
+        let is_tracked = state.blobs.len() < VALUES_MAX;
+        *state.files.entry(pointer.file).or_insert(true) &= is_tracked;
         self.alarms.raise(AlarmKind::Damaged, &path_in(&self.tree, pointer.file), Some(pointer.offset), &fault.reason);
-        if !is_repairable {
+        let key = Bytes::copy_from_slice(key);
+        if is_tracked {
+            state.blobs.entry(key.clone()).or_insert((pointer, Instant::now())).0 = pointer;
+        }
+        if !is_tracked || !pointer.has_metadata {
             return table_index::mark_corrupt(&self.tree);
         }
 
-        let key = Bytes::copy_from_slice(key);
-        state.blobs.entry(key.clone()).or_insert((pointer, Instant::now())).0 = pointer;
         state.unreported.insert(key);
         self.has_unreported.store(true, Relaxed);
     }
@@ -74,12 +76,10 @@ impl BlobDamage {
         std::mem::take(&mut state.unreported).into_iter().collect()
     }
 
-    /// Forgets the blobs to which `newest_row` no longer points, and clears the alarms of the files that have no others.
-    pub(crate) fn forget_repaired(&self, newest_row: impl Fn(&[u8]) -> Result<Option<Bytes>, Fault>) {
+    /// Forgets the blobs that are no longer damaged or in use, and clears the alarms of the files that have no others.
+    pub(super) fn forget_repaired(&self, mut is_repaired: impl FnMut(&[u8], Pointer) -> bool) {
         let mut repaired = self.state().blobs.clone();
-        repaired.retain(|key, (pointer, _)| {
-            newest_row(key).is_ok_and(|row| row.and_then(|row| Pointer::of_row(key, &row)) != Some(*pointer))
-        });
+        repaired.retain(|key, (pointer, _)| is_repaired(key, *pointer));
 
         let mut state = self.state();
         state.blobs.retain(|key, blob| repaired.get(key) != Some(blob));
@@ -97,6 +97,14 @@ impl BlobDamage {
         if is_overdue {
             table_index::mark_corrupt(&self.tree);
         }
+    }
+
+    /// Once all tracked blobs are repaired, returns a file that has had more. The caller must report its damage again.
+    pub(super) fn take_untracked_file(&self) -> Option<u64> {
+        let State { blobs, files, .. } = &mut *self.state();
+        let (file, is_tracked) = files.iter_mut().find(|(_, is_tracked)| blobs.is_empty() && !**is_tracked)?;
+        *is_tracked = true;
+        Some(*file)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -1,5 +1,6 @@
 //! Verifies the checksums of the blobs that are in use: in the background, and all at once when a tree is repaired.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -62,6 +63,26 @@ impl BlobScrub {
             }
         }
         self.pending_blobs.is_empty()
+    }
+
+    /// Ends the alarms of the files whose damaged blobs can be read again, or to which `newest_row` no longer points.
+    pub(crate) fn recheck_damage(&mut self, newest_row: impl Fn(&[u8]) -> Result<Option<Bytes>, Fault>) {
+        let mut failing_files = BTreeSet::new();
+        self.files.damage.forget_repaired(|key, pointer| {
+            if newest_row(key).is_ok_and(|row| row.and_then(|row| Pointer::of_row(key, &row)) != Some(pointer)) {
+                return true;
+            }
+            // One failure keeps a file's alarm, and a bad sector can take seconds to fail.
+            if !failing_files.contains(&pointer.file) && verify(&self.files.path(pointer.file), pointer).is_err() {
+                failing_files.insert(pointer.file);
+            }
+            !failing_files.contains(&pointer.file)
+        });
+
+        if let Some(file) = self.files.damage.take_untracked_file() {
+            self.pending_blobs.clear();
+            self.step(file, usize::MAX);
+        }
     }
 }
 
