@@ -94,7 +94,7 @@ impl Compaction {
         match (job, progress) {
             (CompactionJob::Level(_), Progress::Postponed) => self.leveling_retry = Some(after_pause),
             (CompactionJob::Level(_), _) => self.is_leveling_due |= progress == Progress::Changed,
-            // All other work has waited for it.
+            // The compaction of its keys has waited for it.
             (CompactionJob::Repair { .. }, _) => self.on_flushed(),
             (_, Progress::Changed) => {
                 self.is_reclaim_due = true;

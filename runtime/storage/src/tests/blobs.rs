@@ -442,6 +442,24 @@ fn alarm_of_a_blob_file_lasts_until_its_values_are_readable_again() {
 }
 
 #[test]
+fn corrupt_table_does_not_keep_the_dead_blobs_of_other_tables() {
+    let (tree, before) = (ManualTree::filled(), KEYS * VALUE_BYTES);
+    // This reads nothing, so the filters stay out of the cache.
+    let mut deletions = (0..KEYS).filter(|key| key % 20 < 10).map(|key| (row(key).encode(), None));
+    tree.tree.backend().write(&mut deletions, tree.tree.cut().unwrap()).unwrap();
+    tree.flush();
+    let table = tree.folder.path().join("tree/tables/15");
+    let intact = fs::read(&table).unwrap();
+    fs::write(&table, []).unwrap();
+    assert_eq!(tree.tree.get(&row(15)), Err(StoreError::Corrupt));
+
+    tree.reclaim();
+    assert!(tree.bytes() < before * 6 / 10, "{} of {before} bytes are left", tree.bytes());
+    fs::write(table, intact).unwrap();
+    assert!((0..KEYS).all(|key| tree.get(key) == (key % 20 >= 10).then(|| record(key, 1))));
+}
+
+#[test]
 fn metadata_needs_no_blob_and_the_page_of_a_step_ends_where_it_would_with_values() {
     let tree = ManualTree::filled();
     let bytes_max = 3 * VALUE_BYTES as u32;

@@ -1,7 +1,8 @@
 //! Flushes and compactions of the LSM tree. One of each may run at the same time, on different threads.
 //!
 //! Data is never discarded after a failure. A flush that runs out of disk space keeps the memtable and is retried. A corrupt
-//! table stops all other compaction until it is repaired. Any other failure of a step is reported until one succeeds.
+//! table holds up the steps that would read it, which is reported until it is replaced. Any other failure of a step is
+//! reported until that work next ends without one.
 
 use quorate_core::types::id::LogPosition;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use super::output::{Output, StepError};
 use super::pacing::PausePermits;
 use super::rewrite::Rewrite;
 use super::run_writer::{RunWriter, TableFormat};
-use super::scrub::{corrupt_tables, report_failed_reads, report_if_corrupt};
+use super::scrub::{corrupt_tables, has_alarm, report_failed_reads, report_if_corrupt};
 use super::table::Table;
 use super::table_repair::TableRepair;
 use super::tables::{LiveTables, table_path};
@@ -30,6 +31,9 @@ use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::loss::LostRange;
 use crate::tree::metadata_backup::MetadataBackup;
 use crate::tree::table_index;
+
+/// The work that a corrupt table holds up, for messages.
+const HELD_UP_WORK: &str = "the compaction of a corrupt table's keys";
 
 /// The places that hold the rows of a tree. A clone shares them.
 #[derive(Clone)]
@@ -85,8 +89,8 @@ impl Compactor {
         if let Some(file) = blobs.finished().filter(|_| !may_be_durable) {
             self.parts.blobs.add(file);
             if flushed.is_err() {
-                // A retry writes its own file. After an error here, a later pass frees this one.
-                let _ = catch_faults(|| lock(&self.blob_reclaimer).reclaim_file(file));
+                // A retry writes its own file. If this one is not freed now, a later pass frees it.
+                lock(&self.blob_reclaimer).reclaim_file(file);
             }
         }
         flushed
@@ -126,25 +130,28 @@ impl Compactor {
 
     /// Runs one compaction step.
     pub(super) fn compact(&self, job: CompactionJob) -> Progress {
-        if !matches!(job, CompactionJob::Repair { .. }) && self.has_corrupt_table() {
-            return Progress::Unchanged;
-        }
         let _step = lock(&self.step);
         let mut inputs = Vec::new();
         let result =
             catch_faults(|| Ok(self.run_step(job, &mut inputs))).unwrap_or_else(|panic| Err(StepError::Read(panic)));
 
         self.forget_replaced(&inputs);
+        let progress = self.report_result(job, &inputs, result);
+        self.report_held_up_work(job);
+        progress
+    }
 
+    fn report_result(&self, job: CompactionJob, inputs: &[TableId], result: Result<Progress, StepError>) -> Progress {
         let failure = match result {
             Ok(progress) => {
-                if matches!(progress, Progress::Changed | Progress::Unchanged) {
+                // The other results only announce the step that may fail again.
+                if matches!(progress, Progress::Changed | Progress::Unchanged | Progress::Postponed) {
                     self.alarms.end_compaction_failure(job.name());
                 }
                 return progress;
             }
             Err(StepError::Interrupted) => return Progress::Postponed,
-            Err(StepError::Read(fault)) if fault.kind != FaultKind::Passing && self.finds_corruption(&inputs) => {
+            Err(StepError::Read(fault)) if fault.kind != FaultKind::Passing && self.finds_corruption(inputs) => {
                 return Progress::Postponed;
             }
             Err(StepError::Read(fault)) => format!("cannot read its input: {fault}"),
@@ -152,6 +159,31 @@ impl Compactor {
         };
         self.alarms.begin_compaction_failure(job.name(), failure);
         Progress::Postponed
+    }
+
+    fn report_held_up_work(&self, job: CompactionJob) {
+        match corrupt_tables(&self.parts.tables.current(), &self.alarms).first() {
+            Some(_) if matches!(job, CompactionJob::Repair { .. }) => {}
+            Some((_, table)) => {
+                let reason = format!("waits for the repair of {}", table.path.display());
+                self.alarms.begin_compaction_failure(HELD_UP_WORK, reason);
+            }
+            None => {
+                self.alarms.end_compaction_failure(HELD_UP_WORK);
+                // No further repair runs that could end its failure.
+                self.alarms.end_compaction_failure(CompactionJob::Repair { is_loss_recorded: false }.name());
+            }
+        }
+    }
+
+    /// Returns the tables whose rewrite reads no corrupt table. It looks up its keys in all tables that overlap it.
+    fn rewritable<'a>(&self, levels: &'a Levels) -> Vec<Rewrite<'a>> {
+        let corrupt = corrupt_tables(levels, &self.alarms);
+        let overlaps_corrupt = |table: &Table| {
+            corrupt.iter().any(|(_, other)| other.metadata.key_range.overlaps_with_key_range(&table.metadata.key_range))
+        };
+        let tables = levels.tables().filter(|(_, table)| !overlaps_corrupt(table));
+        tables.map(|(run, table)| Rewrite { levels, run, table }).collect()
     }
 
     /// Clears the alarms of inputs that are gone. The scrub may have found damage meanwhile that no block was affected by.
@@ -191,8 +223,9 @@ impl Compactor {
     ) -> Result<Progress, StepError> {
         // Writes go on meanwhile, and need the other half.
         let spare_bytes = if space.is_disk_full { space.bytes } else { space.bytes / 2 };
+        let is_corrupt = |table: &Table| has_alarm(table, &self.alarms);
         // The merge must not hold on to this version, or it would free none of its tables before its end.
-        let choice = leveling::choose(&self.parts.tables.current(), spare_bytes, self.format.table_bytes());
+        let choice = leveling::choose(&self.parts.tables.current(), spare_bytes, self.format.table_bytes(), is_corrupt);
         match choice {
             Choice::Nothing => Ok(Progress::Unchanged),
             Choice::NoSpace(bytes) if self.parts.tables.current().top().len() >= OVERLAPPING_TABLES_SLOW => {
@@ -209,7 +242,7 @@ impl Compactor {
 
     fn survey(&self, space: SpareSpace) -> lsm_tree::Result<Progress> {
         let (levels, unflushed) = (self.parts.tables.current(), &self.parts.unflushed);
-        let blob_bytes = lock(&self.blob_reclaimer).worthwhile_pass_bytes(|key| unflushed.get(key).is_some())?;
+        let blob_bytes = lock(&self.blob_reclaimer).worthwhile_pass_bytes(|key| unflushed.get(key).is_some());
         // On a disk that is nearly full, any gain is worth a flush.
         let worth_a_flush = garbage::bytes_worth_a_flush(&levels).min(space.bytes);
         if blob_bytes.is_some_and(|bytes| bytes >= worth_a_flush) {
@@ -217,17 +250,18 @@ impl Compactor {
         }
 
         // The flush comes first, so that each table is rewritten only once.
-        let is_flush_worthwhile = garbage::bytes_deleted_by(unflushed, &levels)? >= worth_a_flush.max(FREED_BYTES_MIN);
+        let tables = self.rewritable(&levels);
+        let is_flush_worthwhile = garbage::bytes_deleted_by(unflushed, &tables)? >= worth_a_flush.max(FREED_BYTES_MIN);
         let after_flush =
-            if is_flush_worthwhile { garbage::find(&levels, unflushed, space)? } else { Finding::Nothing };
+            if is_flush_worthwhile { garbage::find(&tables, unflushed, space)? } else { Finding::Nothing };
         if matches!(after_flush, Finding::Rewrite(_)) {
             return Ok(Progress::GarbageFound);
         }
-        Ok(match (after_flush, garbage::find(&levels, &Unflushed::default(), space)?) {
+        Ok(match (after_flush, garbage::find(&tables, &Unflushed::default(), space)?) {
             (_, Finding::Rewrite(_)) => Progress::FlushedGarbageFound,
             // The blobs may provide the space.
             (Finding::NoSpace, _) if blob_bytes.is_some() => Progress::GarbageFound,
-            _ if lock(&self.blob_reclaimer).is_pass_due()? => Progress::FlushedGarbageFound,
+            _ if lock(&self.blob_reclaimer).is_pass_due() => Progress::FlushedGarbageFound,
             (Finding::NoSpace, _) | (_, Finding::NoSpace) => Progress::Postponed,
             (Finding::Nothing | Finding::Rewrite(_), Finding::Nothing) => Progress::Unchanged,
         })
@@ -240,13 +274,13 @@ impl Compactor {
         inputs: &mut Vec<TableId>,
         output: &mut Output<'_>,
     ) -> Result<Progress, StepError> {
-        match lock(&self.blob_reclaimer).step()? {
+        match lock(&self.blob_reclaimer).step() {
             Progress::Unchanged => {}
             progress => return Ok(progress),
         }
 
         let levels = self.parts.tables.current();
-        match garbage::find(&levels, &Unflushed::default(), space)? {
+        match garbage::find(&self.rewritable(&levels), &Unflushed::default(), space)? {
             Finding::Rewrite(rewrite) => {
                 inputs.push(rewrite.table.id());
                 // A wrong estimate must not lead to the same rewrite again at once.

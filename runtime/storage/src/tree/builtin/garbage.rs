@@ -61,15 +61,15 @@ pub(super) fn bytes_worth_a_flush(levels: &Levels) -> u64 {
     GARBAGE_BYTES_MIN.max(merged_bytes / MERGED_BYTES_PER_FREED_BYTE)
 }
 
-/// Returns about how much garbage a flush of `unflushed` would add by deleting rows.
-pub(super) fn bytes_deleted_by(unflushed: &Unflushed, levels: &Levels) -> Result<u64> {
-    let samples = sample(&all_tables(levels), unflushed)?;
-    Ok(levels.bytes() * samples.iter().filter(|(_, state)| *state == RowState::DeletedInMemory).count() as u64
+/// Returns about how much garbage a flush of `unflushed` would add to these tables by deleting rows.
+pub(super) fn bytes_deleted_by(unflushed: &Unflushed, tables: &[Rewrite<'_>]) -> Result<u64> {
+    let samples = sample(tables, unflushed)?;
+    Ok(total_bytes(tables) * samples.iter().filter(|(_, state)| *state == RowState::DeletedInMemory).count() as u64
         / SAMPLES)
 }
 
-/// Returns a rewrite that would be worthwhile after a flush of `unflushed`.
-pub(super) fn find<'a>(levels: &'a Levels, unflushed: &Unflushed, space: SpareSpace) -> Result<Finding<'a>> {
+/// Returns one of these rewrites that would be worthwhile after a flush of `unflushed`.
+pub(super) fn find<'a>(tables: &[Rewrite<'a>], unflushed: &Unflushed, space: SpareSpace) -> Result<Finding<'a>> {
     let is_short = space.is_disk_full || space.bytes < SHORT_SPACE_BYTES;
     // A rewrite looks up each of its rows, and a merge would write the same table again within seconds.
     let is_left_to_merge = |state: RowState| state == RowState::OverwrittenInTop && space.expects_merge && !is_short;
@@ -78,7 +78,7 @@ pub(super) fn find<'a>(levels: &'a Levels, unflushed: &Unflushed, space: SpareSp
         samples.iter_mut().filter(|(_, state)| is_left_to_merge(*state)).for_each(|(_, state)| *state = RowState::Live);
         Result::Ok(samples)
     };
-    let samples = sample(&all_tables(levels))?;
+    let samples = sample(tables)?;
     // Further flushes make a merge drop the garbage of level 0, so that is left to them while it is a small part of the tree.
     let includes_top = is_short || garbage_percent(&samples) >= URGENT_PERCENT_MIN;
 
@@ -109,8 +109,8 @@ pub(super) fn find<'a>(levels: &'a Levels, unflushed: &Unflushed, space: SpareSp
     Ok(finding)
 }
 
-fn all_tables(levels: &Levels) -> Vec<Rewrite<'_>> {
-    levels.tables().map(|(run, table)| Rewrite { levels, run, table }).collect()
+fn total_bytes(tables: &[Rewrite<'_>]) -> u64 {
+    tables.iter().map(|rewrite| rewrite.table.metadata.disk_bytes).sum()
 }
 
 fn is_worthwhile(samples: &[(Rewrite<'_>, RowState)], space: SpareSpace) -> bool {
@@ -134,7 +134,7 @@ fn percent(samples: &[(Rewrite<'_>, RowState)], is_counted: impl Fn(RowState) ->
 
 /// Picks rows evenly by bytes rather than by their number, so that a few large values count for what they occupy.
 fn sample<'a>(tables: &[Rewrite<'a>], unflushed: &Unflushed) -> Result<Vec<(Rewrite<'a>, RowState)>> {
-    let total_bytes: u64 = tables.iter().map(|rewrite| rewrite.table.metadata.disk_bytes).sum();
+    let total_bytes = total_bytes(tables);
     let mut offsets = (0..SAMPLES).map(|number| total_bytes * (2 * number + 1) / (2 * SAMPLES)).peekable();
     let mut samples = Vec::new();
     let mut start = 0;

@@ -5,6 +5,7 @@
 //! level, and when all levels are above their sizes, the one before them becomes the base level.
 //!
 //! With little space, only the oldest tables of level 0 go down. With less still, its newest runs merge with each other.
+//! The same alternatives lead around a corrupt table.
 
 use super::levels::{LEVELS, Levels, Run, bytes_of};
 use super::merge::Merge;
@@ -25,7 +26,12 @@ pub(super) enum Choice {
 }
 
 /// `table_bytes` is the size of new tables.
-pub(super) fn choose(levels: &Levels, spare_bytes: u64, table_bytes: u64) -> Choice {
+pub(super) fn choose(
+    levels: &Levels,
+    spare_bytes: u64,
+    table_bytes: u64,
+    is_corrupt: impl Fn(&Table) -> bool,
+) -> Choice {
     let base = base_level(levels, table_bytes);
     if let Some(oldest) = levels.top().last().filter(|_| levels.run_of(base).is_none()) {
         let is_due = levels.top().len() >= FLUSHES_PER_MERGE && oldest.bytes > level_bytes_max(0, table_bytes);
@@ -46,11 +52,12 @@ pub(super) fn choose(levels: &Levels, spare_bytes: u64, table_bytes: u64) -> Cho
     let of_level = |level: usize| -> Box<dyn Iterator<Item = Merge>> {
         match level {
             0 => Box::new(oldest_tables(levels, base)),
-            _ => Box::new(least_overlapping(levels, level).into_iter()),
+            _ => Box::new(least_overlapping(levels, level)),
         }
     };
     let mut choice = Choice::Nothing;
-    for merge in due.into_iter().flat_map(of_level).chain(newest_runs(levels)) {
+    let merges = due.into_iter().flat_map(of_level).chain(newest_runs(levels));
+    for merge in merges.filter(|merge| !merge.inputs().any(&is_corrupt)) {
         choice = match (merge.bytes_needed(table_bytes), choice) {
             (bytes, _) if bytes <= spare_bytes => return Choice::Merge(merge),
             (bytes, Choice::NoSpace(least)) => Choice::NoSpace(least.min(bytes)),
@@ -92,14 +99,16 @@ fn oldest_tables(levels: &Levels, base: usize) -> impl Iterator<Item = Merge> {
     })
 }
 
-fn least_overlapping(levels: &Levels, level: usize) -> Option<Merge> {
+/// Returns the merge of each table of a level into the next, beginning with the table that overlaps the least.
+fn least_overlapping(levels: &Levels, level: usize) -> impl Iterator<Item = Merge> {
     let overlap_permille = |table: &&Table| {
         let range = &table.metadata.key_range;
         let overlap = |next: &Run| bytes_of(&next.tables[next.overlapping(range.min(), range.max())]);
         levels.run_of(level + 1).map_or(0, overlap) * 1_000 / table.metadata.disk_bytes
     };
-    let table = levels.run_of(level)?.tables.iter().min_by_key(overlap_permille)?;
-    Some(into_level(levels, vec![vec![table.clone()]], level + 1))
+    let mut tables: Vec<&Table> = levels.run_of(level).map_or_default(|run| run.tables.iter().collect());
+    tables.sort_by_cached_key(overlap_permille);
+    tables.into_iter().map(move |table| into_level(levels, vec![vec![table.clone()]], level + 1))
 }
 
 /// Returns the merges within level 0: of all its runs, and then of ever fewer, without the oldest.

@@ -187,7 +187,7 @@ pub(super) fn corrupt_tables<'a>(levels: &'a Levels, alarms: &Alarms) -> Vec<(us
     levels.tables().filter(|(_, table)| has_alarm(table, alarms)).collect()
 }
 
-fn has_alarm(table: &Table, alarms: &Alarms) -> bool {
+pub(super) fn has_alarm(table: &Table, alarms: &Alarms) -> bool {
     alarms.has_at(AlarmKind::Damaged, &table.path)
 }
 

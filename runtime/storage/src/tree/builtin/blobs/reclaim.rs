@@ -6,7 +6,8 @@
 //! The index of a file shrinks with its blobs: a shorter one is appended, and the old one is freed like a dead blob. A crash
 //! in between leaves the file without a readable index, which loses nothing, and the next pass appends another.
 //!
-//! A sample estimates the garbage. If there is enough, a *pass* looks up every blob, a few files per step.
+//! A sample estimates the garbage. If there is enough, a *pass* looks up every blob, a few files per step. It
+//! leaves out a file with a row that it cannot read, so that a corrupt table keeps no other file from being freed.
 //!
 //! State: the progress of the pass, and the earlier readers. A restart loses nothing but that progress.
 
@@ -27,6 +28,7 @@ use super::holes;
 use crate::tree::backend::Progress;
 use crate::tree::builtin::gradual_deletion::{READER_WAIT, STEP_BYTES};
 use crate::tree::builtin::tables::Tables;
+use crate::tree::fault::catch_faults;
 
 /// The number of blocks that an estimate looks at, and how many of them must be garbage for a pass.
 const SAMPLES: u64 = 128;
@@ -55,13 +57,13 @@ impl BlobReclaimer {
     }
 
     /// Returns whether a pass is unfinished, or would be worthwhile without a flush.
-    pub(crate) fn is_pass_due(&self) -> lsm_tree::Result<bool> {
-        Ok(self.pass.is_some() || self.worthwhile_pass_bytes(|_| false)?.is_some())
+    pub(crate) fn is_pass_due(&self) -> bool {
+        self.pass.is_some() || self.worthwhile_pass_bytes(|_| false).is_some()
     }
 
     /// Returns the estimated bytes that a pass would free once the keys for which `is_unflushed` holds are flushed, if
     /// that is a large enough share of the blobs.
-    pub(crate) fn worthwhile_pass_bytes(&self, is_unflushed: impl Fn(&[u8]) -> bool) -> lsm_tree::Result<Option<u64>> {
+    pub(crate) fn worthwhile_pass_bytes(&self, is_unflushed: impl Fn(&[u8]) -> bool) -> Option<u64> {
         let files = self.files.list();
         let stride = files.iter().map(|(_, bytes)| bytes).sum::<u64>() / SAMPLES + 1;
         let (mut offset, mut garbage_samples) = (stride / 2, 0);
@@ -70,34 +72,32 @@ impl BlobReclaimer {
             let sampled = (offset < bytes).then(|| SampledFile::open(&self.files, number).ok()).flatten();
             while offset < bytes {
                 if let Some(blobs) = sampled.as_ref().and_then(|sampled| sampled.blobs_near(offset, bytes)) {
-                    let mut is_garbage = true;
-                    for (key, _) in blobs {
-                        is_garbage &= is_unflushed(key) || pointer_into(number, &*self.tables, key)?.is_none();
-                    }
-                    garbage_samples += u64::from(is_garbage);
+                    let is_dead =
+                        |key| is_unflushed(key) || matches!(pointer_into(number, &*self.tables, key), Ok(None));
+                    garbage_samples += u64::from(blobs.iter().all(|(key, _)| is_dead(key)));
                 }
                 offset += stride;
             }
             offset -= bytes;
         }
-        Ok((garbage_samples >= GARBAGE_SAMPLES_MIN).then(|| garbage_samples * stride))
+        (garbage_samples >= GARBAGE_SAMPLES_MIN).then(|| garbage_samples * stride)
     }
 
     /// Runs one step of a pass, which it starts if that is worthwhile.
-    pub(crate) fn step(&mut self) -> lsm_tree::Result<Progress> {
+    pub(crate) fn step(&mut self) -> Progress {
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
-            None if self.is_pass_due()? => Pass {
+            None if self.is_pass_due() => Pass {
                 files: self.files.list().into_iter().rev().map(|(number, _)| number).collect(),
                 has_freed: false,
             },
-            None => return Ok(Progress::Unchanged),
+            None => return Progress::Unchanged,
         };
         for _ in 0..FILES_PER_STEP {
             let Some(&number) = pass.files.last() else { break };
-            let Some(has_freed) = self.reclaim_file(number)? else {
+            let Some(has_freed) = self.reclaim_file(number) else {
                 self.pass = Some(pass);
-                return Ok(Progress::Postponed);
+                return Progress::Postponed;
             };
             pass.has_freed |= has_freed;
             pass.files.pop();
@@ -105,14 +105,15 @@ impl BlobReclaimer {
         // A pass that has freed nothing must not start the next one at once.
         let progress = if pass.has_freed || !pass.files.is_empty() { Progress::Changed } else { Progress::Unchanged };
         self.pass = Some(pass).filter(|pass| !pass.files.is_empty());
-        Ok(progress)
+        progress
     }
 
     /// Frees the dead blobs of a file. Returns whether that gained space, or `None` if a read may still need them.
-    pub(crate) fn reclaim_file(&mut self, number: u64) -> lsm_tree::Result<Option<bool>> {
-        let mut live = self.files.live_blobs(number, &*self.tables)?;
+    pub(crate) fn reclaim_file(&mut self, number: u64) -> Option<bool> {
+        // The scrub reports a table that cannot be read.
+        let Ok(mut live) = catch_faults(|| self.files.live_blobs(number, &*self.tables)) else { return Some(false) };
         if !self.wait_for_readers() {
-            return Ok(None);
+            return None;
         }
         let path = self.files.path(number);
         let blocks = || fs::metadata(&path).map_or(0, |metadata| metadata.blocks());
@@ -131,7 +132,7 @@ impl BlobReclaimer {
         if let Err(error) = freed {
             debug!("could not free the dead values in {}: {error}", path.display());
         }
-        Ok(Some(blocks() < before))
+        Some(blocks() < before)
     }
 
     /// Returns whether all reads that have begun so far end in time.
