@@ -363,6 +363,18 @@ impl Oracles {
         follows_loss || violation.exemption.is_some_and(|exemption| self.exemptions.apply(exemption))
     }
 
+    /// Exempts the writes of a key so far, if `node` has just lost the last copy of one. A chain has each on all members.
+    fn forget_last_copy(&mut self, keys: &Keys, node: usize, key: usize) {
+        let replicas = self.moved.get(&key).map_or(&keys[key].replicas[..], |moved| &moved.replicas);
+        if !keys[key].is_chained()
+            && replicas.contains(&(node as u32))
+            && self.acked_writes.has_lost_last_copy(node, key, replicas, &self.durable)
+            && self.exemptions.apply(Exemption::LostHolders)
+        {
+            self.rollbacks.on_last_copy_lost(key, &self.ops);
+        }
+    }
+
     /// Records that the data on `node` may be lost and rebuilt. Versions that no other replica held are no longer
     /// required.
     fn forget_single_copies(&mut self, keys: &Keys, node: usize) {

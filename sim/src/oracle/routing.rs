@@ -377,10 +377,14 @@ impl Oracles {
                 }
                 self.copies.on_disk_damaged(node);
                 self.forget_single_copies(keys, node);
+                if !matches!(extent, DamageExtent::NamedKeys) {
+                    (0..keys.len()).for_each(|key| self.forget_last_copy(keys, node, key));
+                }
             }
             Observation::RecordDamaged { node, key } => {
                 let replicas = self.moved.get(&key).map_or(&keys[key].replicas[..], |moved| &moved.replicas);
                 self.acked_writes.on_key_damaged(node, key, replicas, &self.durable);
+                self.forget_last_copy(keys, node, key);
                 self.values.damaged(node, key);
                 self.durable.on_uncertain(node, key);
             }

@@ -53,7 +53,7 @@ impl Hosts {
         cx: &mut Context,
         cluster: &ClusterState,
     ) -> Option<(usize, PartitionRef)> {
-        if !self.uses_elections()
+        if cx.plan.shape.timeouts.election == 0
             || cluster.version() < ClusterVersion(4)
             || !self.all.iter().any(|host| host.tree().is_damaged_anywhere())
         {

@@ -123,6 +123,22 @@ impl AckedWriteOracle {
         self.entries[key] = entries;
     }
 
+    /// Returns whether the damage of `node` follows that of another replica, and takes the last copy of a version that
+    /// a repair in place cannot know of.
+    pub(crate) fn has_lost_last_copy(
+        &self,
+        node: usize,
+        key: usize,
+        replicas: &[u32],
+        durable: &DurabilityOracle,
+    ) -> bool {
+        let replicas = || replicas.iter().map(|replica| *replica as usize);
+        let (damaged, intact): (Vec<usize>, Vec<usize>) = replicas().partition(|it| self.is_damaged(*it, key));
+        damaged.len() > 1
+            && damaged.iter().any(|it| self.damaged_keys.contains(&(*it, key)))
+            && !intact.iter().any(|it| durable.held(*it, key).covers(durable.held(node, key)))
+    }
+
     /// Records the current replicas of a key, a subset of `ever`. Other copies, on a replaced replica or on a move
     /// target that is not yet in sync, are not relied on. If no current replica holds a write, it keeps its previous
     /// holders and so stays required: it must not be lost with the replaced replica.

@@ -7,7 +7,7 @@ use crate::oracle::OpState;
 use crate::table::Table;
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::oracle) struct Rollbacks {
@@ -22,6 +22,8 @@ pub(in crate::oracle) struct Rollbacks {
     given_up: BTreeSet<usize>,
     /// The number of operations that had begun by then.
     earlier_ops: u32,
+    /// The keys of which damage has taken every copy of a version, with the number of operations that had begun.
+    without_holders: BTreeMap<usize, u32>,
 }
 
 impl Rollbacks {
@@ -51,6 +53,10 @@ impl Rollbacks {
         self.given_up.extend(writes.map(|op| op.key as usize));
     }
 
+    pub(in crate::oracle) fn on_last_copy_lost(&mut self, key: usize, ops: &Table<OpState>) {
+        self.without_holders.insert(key, ops.len() as u32);
+    }
+
     /// A node that was rolled back may assign a version twice.
     pub(in crate::oracle) fn on_version_assigned(&mut self, node: usize, key: usize) {
         self.keys.extend(self.affects_node(node).then_some(key));
@@ -77,5 +83,6 @@ impl Rollbacks {
     pub(in crate::oracle) fn affects_write(&self, key: usize, op: Option<u32>) -> bool {
         self.has_lying_disk && self.keys.contains(&key) && !self.chains.is_protected(key)
             || self.given_up.contains(&key) && op.is_none_or(|op| op < self.earlier_ops)
+            || self.without_holders.get(&key).is_some_and(|earlier_ops| op.is_none_or(|op| op < *earlier_ops))
     }
 }

@@ -84,11 +84,12 @@ use super::backend::{Backend, CompactionJob, MetadataRows, OVERLAPPING_TABLES_MA
 use super::fault::{Fault, catch_faults};
 use super::loss::LostRange;
 use super::metadata_backup::MetadataBackup;
+use super::table_index;
 use crate::alarms::Alarms;
 use blobs::{BlobFiles, BlobScrub, BlobWriter};
 use compactor::{Compactor, TreeParts};
 use run_writer::TableFormat;
-use scrub::{Scrub, report_failed_reads};
+use scrub::{Scrub, report_corrupt_tables, report_failed_reads};
 use tables::LiveTables;
 use unflushed::Unflushed;
 
@@ -112,6 +113,9 @@ impl Builtin {
             let tree = config.open()?;
             Ok((TableFormat::of(&tree, folder), Arc::new(LiveTables::new(&tree, folder)?)))
         })?;
+        if table_index::is_marked_corrupt(folder) {
+            report_corrupt_tables(&tables.current(), folder, alarms);
+        }
         let blobs = Arc::new(BlobFiles::open(folder, alarms)?);
         let blob_scrub = BlobScrub::new(Arc::clone(&blobs), tables.clone());
         let parts = TreeParts { tables, unflushed: Arc::default(), blobs };

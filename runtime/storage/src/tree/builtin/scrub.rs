@@ -162,6 +162,13 @@ pub(super) fn report_if_corrupt(table: &Table, folder: &Path, alarms: &Alarms) -
     report(table, fault, folder, alarms)
 }
 
+/// Verifies all tables of a tree that is marked as suspect. The mark stays only if one is corrupt.
+pub(super) fn report_corrupt_tables(levels: &Levels, folder: &Path, alarms: &Alarms) {
+    if levels.tables().filter(|(_, table)| report_if_corrupt(table, folder, alarms)).count() == 0 {
+        table_index::clear_corruption_marker(folder);
+    }
+}
+
 /// Reads the blocks again whose reads have failed, and raises an alarm for each table in which that fails too. Returns
 /// whether it has raised one.
 pub(super) fn report_failed_reads<'a>(tables: impl Iterator<Item = &'a Table>, folder: &Path, alarms: &Alarms) -> bool {
