@@ -118,6 +118,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
 
     pub(super) fn send_flush(&mut self, position: LogPosition) {
         self.flushing = Some(position);
+        self.store.tree().backend().set_disk_full(self.store.is_full());
         self.flusher.send(FlushJob::Flush(self.metadata_backup(position)));
     }
 

@@ -49,7 +49,8 @@ impl Workload {
     /// Writes or deletes a random share of the keys, and flushes them.
     fn flush(self, tree: &mut ManualTree, one_in: u64, is_deletion: bool) {
         let applied = LogPosition(tree.tree.cut().unwrap().0 + 1);
-        let is_chosen = |key: &u64| xxh3_64(&[self.seed, applied.0, *key].map(u64::to_le_bytes).concat()) % one_in == 0;
+        let is_chosen =
+            |key: &u64| xxh3_64(&[self.seed, applied.0, *key].map(u64::to_le_bytes).concat()).is_multiple_of(one_in);
         let row_of = |key: u64| {
             let name = ["k".repeat(self.key_bytes as usize - 8), format!("{key:08}")].concat();
             let value = match self.is_compressible {
@@ -153,4 +154,15 @@ fn garbage_counts_with_its_share_of_the_index() {
     flush(&mut tree, false);
     while tree.step(RECLAIM) == Progress::Changed {}
     assert!(tree.bytes() < before * 11 / 10, "{} bytes instead of {before}", tree.bytes());
+}
+
+#[test]
+fn flush_on_a_full_disk_compresses() {
+    let [roomy, full] = [false, true].map(|is_disk_full| {
+        let mut tree = ManualTree::open(tempfile::tempdir().unwrap(), TABLE_BYTES);
+        tree.tree.backend().set_disk_full(is_disk_full);
+        Workload { seed: 0, key_bytes: 8, value_bytes: 1_000, is_compressible: true }.flush(&mut tree, 1, false);
+        tree.bytes()
+    });
+    assert!(full < roomy / 4, "{full} and {roomy} bytes");
 }

@@ -141,6 +141,9 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Sets the size of new tables, if the backend chooses it.
     fn set_table_bytes(&self, _: u64) {}
 
+    /// Sets whether flushes must save space rather than time.
+    fn set_disk_full(&self, _: bool) {}
+
     /// Sets whether long work on other threads should end early.
     fn set_interrupted(&self, is_interrupted: bool);
 

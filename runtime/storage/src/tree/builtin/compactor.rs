@@ -6,7 +6,7 @@
 
 use quorate_core::types::id::LogPosition;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lsm_tree::TableId;
@@ -57,6 +57,7 @@ pub(super) struct Compactor {
     pub(super) pauses: PausePermits,
     /// Whether a compaction step should end early.
     pub(super) is_interrupted: AtomicBool,
+    pub(super) is_disk_full: AtomicBool,
 }
 
 impl Compactor {
@@ -71,6 +72,7 @@ impl Compactor {
             format,
             pauses: PausePermits::default(),
             is_interrupted: AtomicBool::new(false),
+            is_disk_full: AtomicBool::new(false),
         }
     }
 
@@ -78,7 +80,8 @@ impl Compactor {
     ///
     /// The metadata backup is written first: the tree may lag behind it, because the log has the rest.
     pub(super) fn flush(&self, backup: MetadataBackup, mut blobs: BlobWriter<'_>) -> Result<(), Fault> {
-        if self.parts.tables.current().top().len() >= OVERLAPPING_TABLES_MAX {
+        // On a full disk, the running step counts on all of the free space.
+        if self.is_disk_full.load(Relaxed) || self.parts.tables.current().top().len() >= OVERLAPPING_TABLES_MAX {
             drop(lock(&self.step));
         }
         backup.write(&self.folder)?;
@@ -104,7 +107,10 @@ impl Compactor {
     ) -> lsm_tree::Result<()> {
         let TreeParts { tables, unflushed, .. } = &self.parts;
         let is_flushed = unflushed.flush_with(|rows| {
-            let (mut writer, mut pacer) = (RunWriter::for_flush(&self.format, tables), self.pauses.pacer());
+            // Uncompressed, the tombstones of long keys would take several times the space that they free.
+            let new_writer =
+                if self.is_disk_full.load(Relaxed) { RunWriter::for_compaction } else { RunWriter::for_flush };
+            let (mut writer, mut pacer) = (new_writer(&self.format, tables), self.pauses.pacer());
             for row in rows {
                 pacer.on_row();
                 writer.write(to_table_row(row?, |key, value| blobs.separate(key, value))?)?;

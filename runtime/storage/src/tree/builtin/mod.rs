@@ -202,6 +202,10 @@ impl Backend for Builtin {
         self.compactor.unreadable_rows()
     }
 
+    fn set_disk_full(&self, is_disk_full: bool) {
+        self.compactor.is_disk_full.store(is_disk_full, Relaxed);
+    }
+
     fn set_interrupted(&self, is_interrupted: bool) {
         self.compactor.is_interrupted.store(is_interrupted, Relaxed);
     }
