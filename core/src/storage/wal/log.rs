@@ -456,9 +456,9 @@ impl Log {
         surplus
     }
 
-    /// Gives up all spare segments but one, and returns them for the host to delete.
+    /// Gives up the spare segments, and returns them for the host to delete.
     pub(crate) fn release_spares(&mut self) -> Vec<SegmentId> {
-        self.spares.drain(self.spares.len().min(1)..).collect()
+        self.spares.drain(..).collect()
     }
 
     pub(crate) fn take_reached(&mut self) -> Reached {
