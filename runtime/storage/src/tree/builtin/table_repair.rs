@@ -95,9 +95,9 @@ impl<'a> TableRepair<'a> {
     }
 }
 
-/// Returns the damage that a read meets. Any other failure is an error.
-fn damage_of(read: impl FnOnce() -> lsm_tree::Result<()>) -> Result<Option<Fault>, StepError> {
-    match catch_faults(read) {
+/// Returns the damage that a read meets twice, since an intact file can fail once. Any other failure is an error.
+fn damage_of(read: impl Fn() -> lsm_tree::Result<()>) -> Result<Option<Fault>, StepError> {
+    match catch_faults(&read).or_else(|_| catch_faults(&read)) {
         Err(fault) if fault.kind != FaultKind::Damaged => Err(StepError::Read(fault)),
         read => Ok(read.err()),
     }
