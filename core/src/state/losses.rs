@@ -2,20 +2,15 @@
 //!
 //! `protocol/data_loss.rs` decides what becomes of a damaged replica, and `protocol/range_repair` fetches its rows.
 
-use crate::cluster::ClusterVersion;
 use crate::io::storage_op::{LostRows, Restored};
-use crate::state::context::{Context, NodeState};
 use crate::types::chain_update::update_range;
-use crate::types::id::{Epoch, PartitionRef};
-use crate::types::row::{RowKind, RowRange};
+use crate::types::id::{Epoch, Key, PartitionRef};
+use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::span::Span;
 use crate::types::time::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// The request timeouts within which a host reports the rows that a read has found corrupt: a minute by default.
-const REPORT_TIMEOUTS: u64 = 30;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Losses {
@@ -26,17 +21,17 @@ pub(crate) struct Losses {
     /// The chains that apply no updates, because a page for their lost rows is on its way.
     pub(crate) paused: BTreeSet<PartitionRef>,
     /// When reads have first and last met corrupt rows in a partition for which no loss is reported.
-    unreported: BTreeMap<PartitionRef, [Instant; 2]>,
-    without_copy: BTreeMap<PartitionRef, WithoutCopy>,
+    pub(super) unreported: BTreeMap<PartitionRef, [Instant; 2]>,
+    pub(super) without_copy: BTreeMap<PartitionRef, WithoutCopy>,
 }
 
 /// The rows of a partition that no in-sync replica can read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct WithoutCopy {
+pub(super) struct WithoutCopy {
     /// Sorted, with gaps between them.
     spans: Vec<Span>,
     /// The partition's epoch when an operator gave them up.
-    given_up_at: Option<Epoch>,
+    pub(super) given_up_at: Option<Epoch>,
 }
 
 impl Losses {
@@ -53,6 +48,19 @@ impl Losses {
 
     pub(crate) fn has_lost(&self, kind: RowKind, PartitionRef { group, id: partition }: PartitionRef) -> bool {
         self.first_within(&Span::whole(RowRange { kind, group, partition })).is_some()
+    }
+
+    /// Returns whether a read of a key may fail until a repair has ended.
+    pub(crate) fn may_have_lost(&self, partition: PartitionRef, key: &Key) -> bool {
+        self.unreported.contains_key(&partition) || self.first_within(&span_of(partition, key)).is_some()
+    }
+
+    /// Returns whether a key's row is lost, and no other replica can read it either.
+    pub(crate) fn is_beyond_repair(&self, partition: PartitionRef, key: &Key) -> bool {
+        self.without_copy.get(&partition).is_some_and(|known| {
+            let span = span_of(partition, key);
+            known.includes(&span) && self.first_within(&span).is_some()
+        })
     }
 
     pub(crate) fn on_restored(&mut self, Restored { up_to, span }: &Restored) {
@@ -113,7 +121,7 @@ impl Losses {
 }
 
 impl WithoutCopy {
-    fn includes(&self, span: &Span) -> bool {
+    pub(super) fn includes(&self, span: &Span) -> bool {
         self.spans.iter().any(|known| span.without(known).is_empty())
     }
 
@@ -122,77 +130,6 @@ impl WithoutCopy {
     }
 }
 
-impl NodeState {
-    /// Returns the ranges of a partition whose lost rows must be restored. The others are derived, or only save time.
-    pub(crate) fn repaired_ranges(&self, PartitionRef { group, id }: PartitionRef) -> impl Iterator<Item = RowRange> {
-        [RowRange::data(group, id)].into_iter().chain(self.cluster.is_chain(group).then(|| update_range(group, id)))
-    }
-
-    /// Returns whether a partition has no lost rows left that only a repair can bring back.
-    pub(crate) fn is_restored(&self, partition: PartitionRef) -> bool {
-        !self.repaired_ranges(partition).any(|range| self.losses.has_lost(range.kind, partition))
-    }
-
-    /// Returns whether the local replica has lost rows and cannot be repaired in place, so that it must be rebuilt.
-    pub(crate) fn must_rebuild(&self, partition: PartitionRef) -> bool {
-        if !self.damaged_partitions.contains_key(&partition) {
-            return false;
-        }
-        let replicas = self.cluster.replicas(partition.group, partition.id);
-        if !self.repairs_ranges() || replicas.replica_on(self.me).is_none() {
-            return true;
-        }
-
-        match (self.cluster.is_chain(partition.group), replicas.needs_rebuild(self.me)) {
-            (false, needs_rebuild) => needs_rebuild,
-            (true, false) => self.losses.unusable.contains(&partition) && replicas.chain().serving != [self.me],
-            (true, true) => {
-                self.losses.unusable.contains(&partition) || self.losses.has_lost(RowKind::Chain, partition)
-            }
-        }
-    }
-
-    pub(crate) fn repairs_ranges(&self) -> bool {
-        self.cluster.version() >= ClusterVersion(4)
-    }
-
-    /// Gives up all rows that are known to have no intact copy.
-    pub(crate) fn give_up_lost_keys(&mut self) {
-        for (partition, known) in &mut self.losses.without_copy {
-            known.given_up_at.get_or_insert(self.cluster.partition_epoch(partition.group, partition.id));
-        }
-    }
-
-    /// Returns whether an operator has given up these rows, and the replica may continue without them.
-    pub(crate) fn is_given_up(&self, span: &Span) -> bool {
-        let partition = span.range.partition_ref();
-        let known = self.losses.without_copy.get(&partition);
-        known.is_some_and(|known| known.given_up_at.is_some() && known.includes(span))
-            && !self.awaits_recovery(partition)
-    }
-
-    /// Returns whether a chain has yet to record that it gives up keys. Its excluded replicas may still have them.
-    pub(crate) fn awaits_recovery(&self, partition: PartitionRef) -> bool {
-        let given_up_at = self.losses.without_copy.get(&partition).and_then(|known| known.given_up_at);
-        let recovered_at = self.cluster.replicas(partition.group, partition.id).recovered_at();
-        self.cluster.is_chain(partition.group) && given_up_at.is_some() && recovered_at <= given_up_at
-    }
-}
-
-impl Context<'_> {
-    /// Records that an operation has met corrupt rows, and returns whether a range repair can be expected. Some engines
-    /// report such rows only after a restart.
-    pub(crate) fn expects_repair(&mut self, partition: PartitionRef) -> bool {
-        if !self.shared.repairs_ranges() || self.shared.damaged_partitions.contains_key(&partition) {
-            return self.shared.repairs_ranges() && !self.shared.must_rebuild(partition);
-        }
-
-        let (now, timeout) = (self.instant(), self.shared.config.request_timeout.times(REPORT_TIMEOUTS));
-        let [first, last] = self.shared.losses.unreported.entry(partition).or_insert([now; 2]);
-        if now > *last + timeout {
-            *first = now;
-        }
-        *last = now;
-        now < *first + timeout
-    }
+fn span_of(partition: PartitionRef, key: &Key) -> Span {
+    Span::of_row(&Row::data(partition.group, partition.id, key.clone()))
 }

@@ -3,6 +3,7 @@
 pub(crate) mod clock_skew;
 pub(crate) mod clocks;
 pub(crate) mod context;
+mod damage;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod lease_guard;

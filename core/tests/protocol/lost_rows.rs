@@ -124,6 +124,9 @@ fn key_without_an_intact_copy_fails_alone_until_an_operator_gives_it_up() {
         cluster.run_until(|cluster| replicas.iter().all(|id| lost_keys(cluster, *id) == expected));
         assert_all_have(&mut cluster, replicas, &[KEYS[0], KEYS[2]]);
         assert_matches!(call(&mut cluster, a, get(KEYS[1])).outcome, Outcome::Unavailable(_), "{mode:?}");
+        if mode == Mode::Chain {
+            assert_eq!(call(&mut cluster, a, put(KEYS[1], "new")).outcome, Outcome::Unknown);
+        }
 
         replicas.into_iter().for_each(|id| cluster.handle(id, Input::GiveUpLostKeys));
         repair_in_place(&mut cluster);

@@ -193,7 +193,7 @@ fn move_ends_without_a_source_that_stays_after_a_wait() {
 #[test]
 fn corrupt_replica_yields_to_the_move_that_replaces_it() {
     let (mut cluster, [.., target]) = move_with_failing_source(0, StoreError::Corrupt, false);
-    cluster.run_for(Duration::from_secs(50));
+    cluster.run_for(Duration::from_secs(20));
     assert!(!cluster.is_settled(target), "the host may still report the rows as lost");
     cluster.run_until(|cluster| cluster.is_settled(target));
     assert!(cluster.stored_record(target, "{p64}k").is_some());

@@ -77,8 +77,9 @@ impl Hosts {
                 .map(|it| self.all[it].tree());
             trees.all(|tree| tree.is_damaged_within(span) || tree.damaged_values().any(is_within))
         };
-        let has_lost_rows = running.node.lost_keys().any(|span| self.all[node].tree().is_damaged_within(span));
-        if has_lost_rows && running.node.lost_keys().all(has_no_copy) {
+        // A damaged value without a copy becomes readable again instead.
+        let is_lost = |span: &Span| self.all[node].tree().is_damaged_within(span) && has_no_copy(span);
+        if running.node.lost_keys().next().is_some() && running.node.lost_keys().all(is_lost) {
             cx.observe(Observation::DataLossAccepted { node });
             self.feed_input(cx, node, Input::GiveUpLostKeys);
         }

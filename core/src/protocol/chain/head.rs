@@ -53,6 +53,10 @@ impl Chain {
         if Self::answer_if_known(cx, link, &order, status) {
             return;
         }
+        if cx.shared.losses.is_beyond_repair(partition, &key) {
+            // No member could apply the update to its row.
+            return Self::send_keepalive(cx, partition, order.from);
+        }
         let bytes = order.write.bytes() + key.bytes().len();
         let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
         let is_queue_full = link.is_paused() && cx.shared.config.limits.is_reached(Limit::PausedRequests, queued());

@@ -569,7 +569,7 @@ fn observation_in(previous: &ObservedValue) -> Option<Observation> {
 }
 
 /// Returns whether the next try of a read should go to another member, which every second try does in two cases. Without a
-/// lease, a read here needs an answer from every member. The repair of a damaged value may have to wait.
+/// lease, a read here needs an answer from every member. The repair of a damaged key may have to wait.
 fn avoids_local_replica(cx: &Context<'_>, request: &ChainRequest, serving: &[NodeId]) -> bool {
     let (shared, now) = (&*cx.shared, cx.instant());
     let cannot_confirm = serving.contains(&shared.me)
@@ -577,6 +577,9 @@ fn avoids_local_replica(cx: &Context<'_>, request: &ChainRequest, serving: &[Nod
         && serving.iter().any(|member| shared.health.may_be_deaf(*member, now));
     match request.tries % 2 {
         0 => cannot_confirm,
-        _ => !cannot_confirm && shared.damaged_values.contains(&(request.partition, request.key.clone())),
+        _ => {
+            let is_damaged = shared.damaged_values.contains(&(request.partition, request.key.clone()));
+            !cannot_confirm && (is_damaged || shared.losses.may_have_lost(request.partition, &request.key))
+        }
     }
 }
