@@ -197,7 +197,14 @@ fn unreplicated_rows_that_return_after_the_first_survey_are_not_lost() {
 
 /// Returns the keys that a scan of a span finds, or `None` if it fails.
 fn keys_in(rig: &mut TestStore, span: &Span, rows: SpanRows) -> Option<Vec<u64>> {
-    match rig.submit(StoreOp::ScanSpan { span: Box::new(span.clone()), rows, bytes_max: u32::MAX }).unwrap() {
+    assert_eq!(rig.submit(StoreOp::ScanSpan { span: Box::new(span.clone()), rows, bytes_max: u32::MAX }), None);
+    let mut completed = Vec::new();
+    while completed.is_empty() {
+        rig.store.collect(&mut completed).unwrap();
+        std::thread::yield_now();
+    }
+
+    match completed.remove(0).1 {
         StoreOutcome::Scanned { rows, resume: None, .. } => {
             Some(KEYS.filter(|key| rows.iter().any(|(found, _)| *found == row(*key).key)).collect())
         }
