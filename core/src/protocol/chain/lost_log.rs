@@ -20,6 +20,9 @@ use crate::types::span::Span;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// Steps, each with the key of its row.
+type StepsByKey = Vec<(Bytes, Step)>;
+
 /// Where the rows of a lost log come from.
 #[derive(Clone, Copy)]
 pub(crate) enum LogSource {
@@ -52,7 +55,7 @@ impl Chain {
         cx: &Context<'_>,
         span: &Span,
         source: LogSource,
-    ) -> Option<(Option<Step>, Vec<(Bytes, Step)>)> {
+    ) -> Option<(Option<Step>, StepsByKey)> {
         let (range, link) = (span.range, self.links.get_mut(&span.range.partition_ref())?);
         let put_checkpoint =
             |checkpoint: &ChainCheckpoint| Step::Put { row: row_at(range, 0), value: checkpoint.encode() };
