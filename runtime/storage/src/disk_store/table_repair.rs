@@ -134,7 +134,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             }
         }
         let tree = self.store.tree_mut();
-        match tree.record_unreadable(unreadable) {
+        match tree.record_unreadable(unreadable, &self.repair.recorded) {
             Ok(lost) => self.repair.recorded.extend(lost),
             Err(fault) => return self.stop_writing(&format!("cannot record lost rows: {fault}"), completions),
         }

@@ -37,8 +37,14 @@ impl LsmTree {
 
     /// Records a data loss between two batches, and writes all rows that are known in memory again, because the lost range
     /// may have held them. The change becomes durable with the next flush.
-    pub(crate) fn record_unreadable(&mut self, mut lost: Vec<LostRange>) -> Result<Vec<LostRows>, Fault> {
-        lost.retain(|loss| self.lost.values().all(|known| known != loss));
+    ///
+    /// It skips only the losses in `unreported`. The node may end any other before their table is replaced.
+    pub(crate) fn record_unreadable(
+        &mut self,
+        mut lost: Vec<LostRange>,
+        unreported: &[LostRows],
+    ) -> Result<Vec<LostRows>, Fault> {
+        lost.retain(|loss| unreported.iter().all(|rows| self.lost.get(&rows.number) != Some(loss)));
         let numbers = self.add_lost(lost)?;
         self.forget_prefetched();
         self.forget_cached_rows();

@@ -644,7 +644,9 @@ impl Tree for LsmTree {
         let mut rows = affected.into_iter().map(|number| {
             if off.is_all {
                 let loss = lost.remove(&number).expect("the id was taken from this map");
-                self.alarms.clear_at(AlarmKind::Damaged, &loss.file);
+                if lost.values().all(|other| other.file != loss.file) {
+                    self.alarms.clear_at(AlarmKind::Damaged, &loss.file);
+                }
                 (lost_row_key(number), None)
             } else {
                 let loss = lost.get_mut(&number).expect("the id was taken from this map");
