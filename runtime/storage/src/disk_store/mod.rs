@@ -204,16 +204,18 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         engine: DiskEngine,
         [mut disk, second]: [D; 2],
         tree_folder: &Path,
-        options: DiskOptions,
+        mut options: DiskOptions,
         wake: &Wake,
         mut claim: DirectoryGuard,
         alarms: &Alarms,
     ) -> Result<(Self, Opened), StartError> {
+        let disk_bytes = tree_folder.ancestors().find_map(Space::of_folder).map(|space| space.total_bytes);
+        options.log.segment_bytes = sizing::segment_bytes(disk_bytes, &options.log);
         let (store, opened) = recovery::open(engine, &mut disk, tree_folder, &options, alarms)?;
         claim.add(tree_folder)?;
         let [flushing, compacting, scrubbing] = [(); 3].map(|()| store.tree().backend());
         let (compaction, folder) = (Compaction::new(store.tree().backend()), tree_folder.to_owned());
-        let table_bytes = sizing::table_bytes(Space::of_folder(tree_folder).map(|space| space.total_bytes));
+        let table_bytes = sizing::table_bytes(disk_bytes);
         store.tree().backend().set_table_bytes(table_bytes);
         // One flush, one segment for deletes, and the rewrite of one table.
         let reserve_bytes = options.memtable_bytes + u64::from(options.log.segment_bytes) + table_bytes;
