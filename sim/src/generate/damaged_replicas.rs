@@ -54,3 +54,13 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     shape.phases.live_within =
         shape.phases.live_within.map(|within| within + 40 * election + 8 * shape.timeouts.request);
 }
+
+/// Gives the WAL room for the restore of a row. That holds its key four times: in both bounds, a deletion and a merge.
+pub(super) fn fit_long_keys(plan: &mut Plan) {
+    let has_lost_rows = plan.faults.iter().any(|record| matches!(record.fault, Fault::TreeRot { .. }));
+    if has_lost_rows && plan.ops.iter().any(|op| op.key.0.len() > 1 << 10) {
+        let disk = &mut plan.shape.disk;
+        (disk.batch_bytes_max, disk.segment_bytes) =
+            (disk.batch_bytes_max.max(128 << 10), disk.segment_bytes.max(256 << 10));
+    }
+}

@@ -421,6 +421,7 @@ fn add_last_steps(options: &GenerateOptions, plan: &mut Plan) {
     value_damage::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 2));
     triggers::generate(options, plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     outages::add_steps(options, plan);
+    damaged_replicas::fit_long_keys(plan);
     limits::generate(plan);
 }
 
