@@ -10,8 +10,6 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::disk::is_transient;
-
 /// The capacity and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
@@ -78,7 +76,6 @@ impl Reserve {
     pub(crate) fn release(&self) {
         if let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
-            && !is_transient(&error)
         {
             tracing::debug!("cannot remove the space reserve: {error}");
         }
